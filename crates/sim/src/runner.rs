@@ -65,6 +65,8 @@ struct Runner<'a> {
     replacements: usize,
     /// How often the nodes have needed an operator to agree on their values.
     decisions: usize,
+    /// Whether the scenario removes a member by force. That member may be alive beyond a partition.
+    has_forced_leave: bool,
     network_is_healthy: bool,
     /// When the last fault of a node ends.
     faults_end: Instant,
@@ -93,6 +95,7 @@ pub fn run_scenario(scenario: &Scenario, tracer: Option<Tracer<'_>>) -> Result<C
         serial: 0,
         replacements: 0,
         decisions: 0,
+        has_forced_leave: scenario.actions.iter().any(|(_, action)| matches!(action, Action::ForceLeave(..))),
         network_is_healthy: true,
         faults_end: Instant::ZERO,
         quiet: None,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use serfdom_proto::serf::state::{Decision, Write};
+use serfdom_proto::serf::state::{Decision, Status, Write};
 use serfdom_proto::serf::{Command, Node};
 use serfdom_proto::swim::{Instant, Rng};
 
@@ -139,31 +139,55 @@ impl Runner<'_> {
     /// Waits until all live nodes agree on the state. They must list each other already.
     pub(super) fn await_state(&mut self) -> Verdict {
         let verdict = self.await_state_by_itself();
-        let Some((at, decision)) = verdict.is_err().then(|| self.find_decision()).flatten() else {
+        if verdict.is_ok() || self.decisions >= self.sim.node_count() {
             return verdict;
-        };
+        }
+        self.decisions += 1;
 
-        self.trace_note(at, format_args!("an operator decides: {decision:?}"));
-        self.command(at, |id| Command::Decide { id, decision })?;
+        if let Some((at, seed)) = self.find_undecided() {
+            self.trace_note(at, format_args!("an operator joins it to {seed}"));
+            let peers = vec![self.sim.peer(seed)];
+            self.command(at, |id| Command::Join { id, peers, ignore_old: true })?;
+        } else if let Some((at, decision)) = self.find_decision() {
+            self.trace_note(at, format_args!("an operator decides: {decision:?}"));
+            self.command(at, |id| Command::Decide { id, decision })?;
+        } else {
+            return verdict;
+        }
         self.await_state()
     }
 
-    /// What the manual asks of an operator, in the two cases in which nodes must not go on by themselves.
-    fn find_decision(&mut self) -> Option<(NodeIndex, Decision)> {
-        let agreement = self.agreement.as_ref()?;
+    fn values_status(&self, at: NodeIndex) -> Status {
+        self.sim.node(at).map(Node::values_status).unwrap_or_default()
+    }
+
+    /// A new node that cannot tell which of two clusters is its own, and a seed that shows it.
+    fn find_undecided(&self) -> Option<(NodeIndex, NodeIndex)> {
         let live = self.live_nodes();
-        let status = |at: &NodeIndex| self.sim.node(*at).map(Node::values_status).unwrap_or_default();
+        let statuses = || live.iter().map(|at| (*at, self.values_status(*at)));
 
-        // A node without its disk can begin a cluster of its own, with one that has never had a value.
-        let apart = live.iter().find(|at| status(at).is_apart).filter(|_| agreement.lost_disks() > 0);
+        let is_undecided =
+            |status: &Status| !status.is_confirmed && status.cluster.is_none() && !status.foreign.is_empty();
+        let (at, _) = statuses().find(|(_, status)| is_undecided(status))?;
+        let (seed, _) = statuses().find(|(_, status)| status.is_confirmed && status.cluster.is_some())?;
+        Some((at, seed))
+    }
+
+    /// What the manual asks of an operator, in the two cases in which nodes must not go on by themselves.
+    fn find_decision(&self) -> Option<(NodeIndex, Decision)> {
+        let live = self.live_nodes();
+
+        // A node without its disk can begin a cluster of its own. So can a side that an operator has made the majority.
+        if self.agreement.as_ref()?.lost_disks() > 0 || self.has_forced_leave {
+            let apart = live.iter().find(|at| self.values_status(**at).is_apart);
+            if let Some(&at) = apart {
+                return Some((at, Decision::Merge));
+            }
+        }
+
         let has_majority = 2 * live.len() > self.sim.node_count() + self.replacements;
-        let waiting =
-            live.first().filter(|_| !has_majority && live.iter().all(|at| !status(at).is_confirmed));
-
-        self.decisions += 1;
-        let decision =
-            apart.map(|at| (*at, Decision::Merge)).or_else(|| waiting.map(|at| (*at, Decision::Accept)));
-        decision.filter(|_| self.decisions <= self.sim.node_count())
+        let waiting = live.iter().find(|at| !has_majority && !self.values_status(**at).is_confirmed);
+        waiting.map(|at| (*at, Decision::Accept))
     }
 
     fn await_state_by_itself(&mut self) -> Verdict {

@@ -6,7 +6,7 @@
 //!
 //! A complete disk makes the values readable before that. It is no proof for others: the disk may be old.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -51,6 +51,8 @@ pub(super) struct CatchUp {
     was_complete: bool,
     /// Whether an operator has given up the silent members and seeds.
     is_accepted: bool,
+    /// The peers that have exchanged no values since then. One without a settled ID is not foreign, but never a source.
+    given_up: BTreeSet<Name>,
     /// For each set, the peers that had not caught up either, and whose entries this node has. Each has the size of
     /// the cluster that it knows of: a new node lacks that.
     consulted: [BTreeMap<Name, usize>; 3],
@@ -80,6 +82,7 @@ impl CatchUp {
     pub(super) fn doubt_values(&mut self, is_complete: bool) {
         self.is_caught_up[Set::Values as usize] = false;
         self.consulted[Set::Values as usize].clear();
+        self.given_up.clear();
         self.was_complete = is_complete;
         self.rounds = 0;
     }
@@ -88,6 +91,13 @@ impl CatchUp {
     pub(super) fn accept(&mut self, now: Instant) {
         self.is_accepted = true;
         self.next_round = self.next_round.map(|_| now);
+    }
+
+    /// Records that this node exchanges no values with a peer.
+    pub(super) fn record_refusal(&mut self, name: &Name) {
+        if self.is_accepted && !self.is_caught_up(Set::Values) {
+            self.given_up.insert(name.clone());
+        }
     }
 
     /// One bit for each set with which this node has not caught up.
@@ -160,8 +170,8 @@ impl CatchUp {
 
             let consulted = &self.consulted[set as usize];
             let unconsulted = extension::readers(cx, table).filter(|record| {
-                !consulted.contains_key(record.name())
-                    && (set == Set::MemberStates || !kinship.is_foreign(record.name()))
+                let is_refused = kinship.is_foreign(record.name()) || self.given_up.contains(record.name());
+                !consulted.contains_key(record.name()) && (set == Set::MemberStates || !is_refused)
             });
             let chosen: Vec<Peer> = unconsulted.take(peers_max).map(|record| record.to_peer()).collect();
 

@@ -487,7 +487,12 @@ impl Replica {
         self.advance_rounds(cx, table, cluster);
 
         for (id, write) in self.copies.take_repeated() {
-            self.writer.push(id, write);
+            // No peer would wait for a write after the handover, and it could undo later ones.
+            if self.handover.has_begun() {
+                cx.fail(id, Failure::State(StateError::Left));
+            } else {
+                self.writer.push(id, write);
+            }
         }
         if let Some(batch) = self.writer.advance(cx, &self.sets, self.standing(cluster), self.stamping(cx)) {
             self.apply(cx, batch);

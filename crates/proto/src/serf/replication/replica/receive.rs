@@ -212,6 +212,8 @@ impl Replica {
         let own = self.digests(cx);
         if is_kin {
             self.compare_values(cx, header, &peer, &digests);
+        } else {
+            self.catch_up.record_refusal(&name);
         }
         let is_kept = |set: &Set| table.get(header.from).is_some_and(|record| set.is_kept_by(record));
         for set in [Set::MemberStates, Set::Parts].into_iter().filter(is_kept) {
