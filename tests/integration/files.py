@@ -216,6 +216,17 @@ def failed_sync_confirms_no_change():
         assert [service["name"] for service in json.loads(command("services", "-format=json"))] == ["large", "logged"]
 
 
+def read_only_data_directory_keeps_its_services():
+    """Permissions would not stop root."""
+    with agent("-data-dir=frozen") as command:
+        command("services", f"register -name=large -port=80 -tag={'x' * 5000}")
+        command("services", "register -name=logged -port=80")
+
+    run("mount --bind frozen frozen && mount -o remount,bind,ro frozen")
+    with agent("-data-dir=frozen") as command:
+        assert [service["name"] for service in json.loads(command("services", "-format=json"))] == ["large", "logged"]
+
+
 def assert_compaction_keeps_access(setup):
     directory = run("mktemp -d -p .").strip()
     snapshot = Path(directory, "snapshot")
@@ -272,6 +283,7 @@ CASES = [
     nginx_does_not_include_the_candidate,
     keyring_and_tags_keep_their_acls,
     failed_sync_confirms_no_change,
+    read_only_data_directory_keeps_its_services,
     snapshot_keeps_its_acl,
     snapshot_keeps_another_owner,
     filters_print_what_ansible_prints,

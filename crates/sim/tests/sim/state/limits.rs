@@ -83,6 +83,7 @@ fn full_room_for_deletions_is_free_again_after_their_retention() {
     stored.values = (0..DELETIONS_MAX).map(|n| Entry::new(n.to_string().into(), 1, 0, None)).collect();
     let sim = &mut Sim::new(1);
     sim.add(Config { stored_state: Some(stored), deletion_retention: 5 * SECOND, ..Sim::lan(0) }).unwrap();
+    begin_write(sim, 0, Write::put("first", "v"));
     let lines = log(sim, 0, SECOND / 2);
     assert!(lines.iter().any(|line| line.contains("deleted keys, with")), "{lines:?}");
     assert_eq!(write(sim, 0, Write::put("new", "v")), Err(StateError::TooManyDeletions));
