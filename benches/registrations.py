@@ -110,7 +110,7 @@ def run(program: str, size: int, runs: int) -> str:
             for name in ["a", "b", "c"]:
                 addresses = {key: f"{HOST}:{free_port()}" for key in ["consul_addr", "http_addr"]}
                 seeds = [f"{HOST}:{seed.gossip[1]}" for seed in agents]
-                settings = {"data_dir": "data", "log_level": "warn", "start_join": seeds, **addresses}
+                settings: dict[str, object] = {"data_dir": "data", "log_level": "warn", "start_join": seeds, **addresses}
                 agents.append(LocalAgent(program, Path(directory, name), settings))
                 agents[-1].start()
                 until(f"the start of {name}", lambda: "agent running" in agents[-1].read("log"))

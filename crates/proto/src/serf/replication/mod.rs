@@ -2,7 +2,7 @@
 //!
 //! | Modules | Content |
 //! |---|---|
-//! | `index`, `store`, `sets`, `parts` | the entries, their digests, and the rules for merging |
+//! | `index`, `store`, `set`, `sets`, `parts` | the entries, their digests, and the rules for merging |
 //! | `messages`, `news` | the messages, and the gossip about a changed entry |
 //! | `fetch`, `repair`, `catch_up` | getting what gossip has not brought, and knowing when that is done |
 //! | `batch`, `storage`, `writer`, `copies`, `arrivals` | the way of a write: checks, disk, further members |
@@ -28,6 +28,7 @@ mod parts;
 mod repair;
 pub(super) mod replica;
 mod rounds;
+mod set;
 mod sets;
 mod storage;
 mod store;

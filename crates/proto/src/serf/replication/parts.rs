@@ -7,7 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::serf::replication::sets::Set;
+use crate::serf::replication::set::Set;
 use crate::serf::state::member_state::{MemberState, Parts};
 use crate::swim::Name;
 

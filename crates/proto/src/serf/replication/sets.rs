@@ -7,10 +7,10 @@ use core::fmt;
 
 use crate::serf::context::Context;
 use crate::serf::event::Event;
-use crate::serf::mark;
-use crate::serf::members::table::{Record, Table};
+use crate::serf::members::table::Table;
 use crate::serf::replication::arrivals::Arrivals;
 use crate::serf::replication::parts::{PartLists, owner_of, place_of, prefix_of};
+pub(crate) use crate::serf::replication::set::Set;
 use crate::serf::replication::store::Store;
 use crate::serf::state::History;
 use crate::serf::state::entry::{Entry, is_plausible, next_stamp};
@@ -20,25 +20,6 @@ use crate::serf::state::limits::{
 };
 use crate::serf::state::member_state::{self, MemberState, check_key};
 use crate::swim::{LoggedName, Name, Severity, Topic};
-
-/// A set of entries. Each has its own digest and its own repairs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Set {
-    Values = 0,
-    MemberStates = 1,
-    /// The further parts of member states.
-    Parts = 2,
-}
-
-impl Set {
-    pub(super) const ALL: [Self; 3] = [Self::Values, Self::MemberStates, Self::Parts];
-
-    /// Whether a member has this set. Version 0.1 would log each message about parts.
-    pub(super) fn is_kept_by(self, member: &Record) -> bool {
-        let meta = &member.identity().meta;
-        mark::has_state(meta) && (self != Self::Parts || mark::has_lineage(meta))
-    }
-}
 
 /// What the entry of a peer has done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
