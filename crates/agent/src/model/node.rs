@@ -115,7 +115,7 @@ impl Node {
         changed
     }
 
-    /// None without a node.
+    /// The services of a node. A missing node has none.
     pub(crate) fn all_services(node: Option<&Self>) -> Vec<&Service> {
         node.iter().flat_map(|node| &node.services).map(Arc::as_ref).collect()
     }

@@ -1,5 +1,5 @@
-//! `services.json`, and `services.log` with the changes since its last write. With the log, a change takes the same
-//! work with any number of services.
+//! `services.json`, and `services.log` with the changes since its last write. A change appends one line, and only
+//! a merge writes all services.
 //!
 //! The log has a header and then one change in each line. The header names its document by a hash, because version 0.1 or an
 //! operator may replace that alone. Only the agent's user can read the files: checks may have secrets.
@@ -35,7 +35,7 @@ pub(super) struct ServiceFiles {
     stored: Stored,
     /// `None` until the first write, and after a failed one.
     lengths: Option<Lengths>,
-    /// Of the document that this process has written.
+    /// The hash of the document that this process has written.
     hash: u64,
     /// Whether the document may differ from `stored`.
     is_outdated: bool,

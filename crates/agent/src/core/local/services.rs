@@ -186,7 +186,7 @@ impl Services {
     /// Adds what the last run has stored. `node` is whether the node can announce services.
     ///
     /// A registration that is invalid, or does not fit beside the configuration, is left out. Returns the IDs
-    /// of which the file has something else than this node.
+    /// of the services whose stored state is outdated.
     pub(super) fn restore(
         &mut self,
         stored: &Stored,

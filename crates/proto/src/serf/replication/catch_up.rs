@@ -51,7 +51,7 @@ pub(super) struct CatchUp {
     was_complete: bool,
     /// Whether an operator has given up the silent members and seeds.
     is_accepted: bool,
-    /// The peers that have exchanged no values since then. One without a settled ID is not foreign, but never a source.
+    /// The peers that have exchanged no values since an operator's acceptance. This node no longer waits for them.
     given_up: BTreeSet<Name>,
     /// For each set, the peers that had not caught up either, and whose entries this node has. Each has the size of
     /// the cluster that it knows of: a new node lacks that.
