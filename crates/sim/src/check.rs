@@ -103,6 +103,13 @@ impl Checker {
         self.members.entry(sim.name(at)).or_default().node = Some(at);
     }
 
+    /// Registers a process that continues from the resumption of its predecessor. Only its counters begin again.
+    pub(crate) fn resume_process(&mut self, sim: &Sim, at: NodeIndex) {
+        self.processes[at].ticks = [0; 3];
+        self.processes[at].pending.clear();
+        self.members.entry(sim.name(at)).or_default().refutations = Default::default();
+    }
+
     /// Registers a hostile message before it is sent.
     pub(crate) fn add_forged(&mut self, claim: Claim, Forged { name, value, payload, .. }: &Forged) {
         let member = self.members.entry(name.clone()).or_default();

@@ -2,6 +2,7 @@
 
 mod lifetime;
 mod outage;
+mod restarts;
 mod state;
 
 use std::collections::BTreeSet;
@@ -359,6 +360,14 @@ impl Runner<'_> {
         // removed. Members that were force-left are not contacted again. A restarted node lists no live member if it
         // could reach none, or if its snapshot file names only dead ones.
         let forced = scenario.actions.iter().any(|(_, action)| matches!(action, Action::ForceLeave(..)));
+        // A forged leave has the same effect, if a forged address keeps its refutation away.
+        let has_claim = |claims: &[Claim]| {
+            let is_one =
+                |action: &Action| matches!(action, Action::Attack(attack) if claims.contains(&attack.claim));
+            scenario.actions.iter().any(|(_, action)| is_one(action))
+        };
+        let forced =
+            forced || (has_claim(&[Claim::Elsewhere]) && has_claim(&[Claim::Left, Claim::StateOf(3)]));
         let restarted = (0..self.sim.node_count()).any(|at| self.sim.start_count(at) > 1);
         if scenario.forgetful || forced || restarted {
             self.live_nodes().into_iter().try_for_each(|at| self.join(at))?;

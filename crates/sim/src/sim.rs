@@ -88,7 +88,8 @@ impl Installation {
         }
 
         let node_seed = random(seed, at as u64 + 1, self.start_count.into()).seed();
-        Node::new(self.config.clone(), node_seed, now)
+        let resumption = self.config.resumption.take();
+        Node::new(Config { resumption, ..self.config.clone() }, node_seed, now)
     }
 }
 
@@ -209,12 +210,21 @@ impl Sim {
         self.drive(|testbed| testbed.kill(at));
     }
 
+    /// Ends the process of a node that has announced a pause. The next [`Sim::start`] continues from its resumption.
+    #[doc(hidden)]
+    pub fn suspend(&mut self, at: NodeIndex) {
+        self.drive(|testbed| testbed.with_machine(at, |node, _| node.finish()));
+        self.installations[at].config.resumption = self.node(at).map(|node| node.resumption().into());
+        self.kill(at);
+    }
+
     /// Cuts the power of a node's host. Peers receive no reset, and unsynced data of the snapshot file may be
     /// lost.
     pub fn power_off(&mut self, at: NodeIndex) {
         self.drive(|testbed| testbed.power_off(at));
 
         let now = self.now();
+        self.installations[at].config.resumption = None;
         self.installations[at].disk.lose_unsynced(now, self.testbed.rng());
     }
 

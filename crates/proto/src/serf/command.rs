@@ -191,6 +191,16 @@ pub enum Command {
         /// The name of the member. The name of this node is ignored.
         name: Name,
     },
+    /// Announce that this node will not answer for at most this time, because its process restarts. Peers keep it in
+    /// service meanwhile. Member events and user events then wait in the [resumption](crate::serf::Node::resumption), so
+    /// the driver must end the node. Ends at once, with [`Outcome::Ok`].
+    #[doc(hidden)]
+    Pause {
+        /// The id under which the outcome is reported.
+        id: CommandId,
+        /// Peers accept at most 30 s.
+        duration: Duration,
+    },
     /// A command for the join list with this number. It has no outcome.
     #[doc(hidden)]
     Seeds(u64, SeedCommand),

@@ -1,5 +1,8 @@
 //! Configuration of the Serf layer. The defaults are those of HashiCorp's Serf.
 
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::sealed::NonExhaustive;
@@ -130,6 +133,15 @@ pub struct Config {
     /// Whether the node starts as after [`crate::serf::Command::LockKeys`].
     #[doc(hidden)]
     pub keys_locked: bool,
+    /// The version that an agent announces. Empty for none.
+    #[doc(hidden)]
+    pub agent_version: String,
+    /// The whole state of this node from its first moment: the part, the key and the value of each pair.
+    #[doc(hidden)]
+    pub first_member_state: Option<Vec<(u8, String, Vec<u8>)>>,
+    /// The [resumption](crate::serf::Node::resumption) of the node that this one replaces.
+    #[doc(hidden)]
+    pub resumption: Option<Arc<[u8]>>,
     #[doc(hidden)]
     pub _non_exhaustive: NonExhaustive,
 }
@@ -178,6 +190,9 @@ impl Config {
             policies: Policies::default(),
             accepts_calls: false,
             keys_locked: false,
+            agent_version: String::new(),
+            first_member_state: None,
+            resumption: None,
             _non_exhaustive: NonExhaustive,
         }
     }

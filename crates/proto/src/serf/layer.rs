@@ -6,60 +6,54 @@
 //! A delegate cannot call back into the gossip layer. So events, broadcasts and datagrams wait in the
 //! [`Context`], and peers to contact are returned to the node.
 
-use alloc::boxed::Box;
+mod delegate;
+mod full_states;
+mod member_changes;
+mod messages;
+mod restarts;
+
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::serf::command::{Failure, Outcome};
-use crate::serf::condition::{Cause, Transition, TransitionKind};
+use crate::serf::condition::Cause;
 use crate::serf::config::Config;
 use crate::serf::context::Context;
 use crate::serf::coordinate::tracker::CoordinateTracker;
 use crate::serf::deadline::Deadline;
-use crate::serf::delivery::cutoff::{Cutoff, Listing, PeerHistory, Times};
-use crate::serf::delivery::duplicates::Delivery;
+use crate::serf::delivery::cutoff::{Cutoff, Times};
 use crate::serf::delivery::early::EarlyMessages;
-use crate::serf::event::{Event, MemberChange, MemberEventKind};
-use crate::serf::events::{Events, NewEvent, check_length};
-use crate::serf::extension::{self, Header};
+use crate::serf::events::{Events, NewEvent};
 use crate::serf::flapping::Flapping;
 use crate::serf::joins::{JoinRequest, Joiner, Joins};
-use crate::serf::keys::operation::KeyOperation;
 use crate::serf::keys::{KeyAnswer, KeyQueries, KeyStep};
-use crate::serf::mark;
-use crate::serf::member::{Member, NodeState, Status};
-use crate::serf::members::intents::IntentSource;
-use crate::serf::members::name_conflict::{self, NameConflict};
-use crate::serf::members::table::Record;
-use crate::serf::members::{LeaveOutcome, Members, admission, left_members};
-use crate::serf::message::{Certificate, Exchange, decode, encode};
+use crate::serf::member::{NodeState, Status};
+use crate::serf::members::Members;
+use crate::serf::members::name_conflict::NameConflict;
+use crate::serf::message::encode;
 use crate::serf::output::broadcast::QueueKind;
 use crate::serf::output::streams::OpenStream;
 use crate::serf::persistence::{Persistence, repair_clocks};
+use crate::serf::queries::Queries;
 use crate::serf::queries::outgoing::Requester;
-use crate::serf::queries::{InternalQuery, Queries, Receipt, log_respond_error};
 use crate::serf::query::{Query, QueryKey};
 use crate::serf::readiness::Readiness;
 use crate::serf::recovery::Recovery;
-use crate::serf::replication;
 use crate::serf::replication::replica::{Cluster, Replica, Set};
 use crate::serf::request::RequestKey;
-use crate::serf::requests::{self, NewRequest, Requests};
+use crate::serf::requests::{NewRequest, Requests};
 use crate::serf::snapshot::Snapshot;
 use crate::serf::snapshot::record::Clock;
 use crate::serf::state::{self, Decision, StateError, Write};
 use crate::serf::stats::Gauges;
 use crate::swim::{
-    self, Address, Backlog, Callee, Claim, CommandId, Delegate, ExchangeError, Finding, Gossip, Identity,
-    Instant, ListId, LoggedName, Name, Notification, Origin, Peer, Reason, Recipient, Refusal, Rng,
-    SeedCommand, Severity, State, Step, Topic, retransmit_limit,
+    self, Address, Callee, CommandId, ExchangeError, Gossip, Instant, ListId, Name, Origin, Peer, Reason,
+    Rng, SeedCommand, State, Step,
 };
-use crate::wire::serf::{self, Join, Leave, PushPull, QueryResponse, UserEvent};
-use crate::wire::{List, Malformed, MessageKind, Reader};
+use crate::wire::MessageKind;
+use crate::wire::serf::Leave;
 
-/// Largest query or response accepted. Both are sent in datagrams, so no valid one is longer.
-const DATAGRAM_MAX: usize = 64 << 10;
 /// How long after its join a renamed node waits for the failure of its former self: longer than a suspicion lasts.
 const FORMER_NAME_TIME: Duration = Duration::from_secs(120);
 
@@ -261,424 +255,6 @@ impl Layer {
         Times { event: self.events.time(), query: self.queries.time() }
     }
 
-    // Changes of members
-
-    /// Adds live members from another source, without gossip and events.
-    pub(crate) fn add_members(&mut self, members: &[swim::Member]) {
-        // The node counts as joined, so no push/pull decides which events are new.
-        self.cutoff.make_final();
-        self.members.add_silently(self.cx.now(), members);
-        self.recovery.state_merged(self.cx.now(), self.members.table(), Listing::ThisNode);
-        self.replica.found_cluster();
-    }
-
-    fn member_joined(&mut self, member: &swim::Member) {
-        let name = member.name.as_bytes();
-        self.recovery.member_alive(&mut self.cx, &member.identity);
-        if self.members.table().get(name).is_none()
-            && let Some(removal) = self.members.make_room(self.cx.config())
-        {
-            self.report_change(&removal);
-        }
-
-        let previous = self.members.table().get(name).map(Record::to_member);
-        let change = self.members.mark_joined(&mut self.cx, &member.identity);
-        self.report_change_from(previous, &change);
-
-        let is_flapping = self.flapping.record_answer(&self.cx, &member.name);
-        if is_flapping {
-            self.set_reachability(&member.name, Cause::Flapping);
-        }
-    }
-
-    fn member_gone(&mut self, member: &swim::Member, cause: Cause) {
-        let name = member.name.as_bytes();
-        let Some(change) = self.members.mark_gone(&mut self.cx, name, cause) else { return };
-        self.report_change(&change);
-
-        if let Some(removal) = self.members.complete_prune(name) {
-            self.report_change(&removal);
-        }
-    }
-
-    fn member_updated(&mut self, member: &swim::Member) {
-        let previous = self.members.table().get(member.name.as_bytes()).map(Record::to_member);
-        if let Some(change) = self.members.update(&mut self.cx, &member.identity) {
-            self.report_change_from(previous, &change);
-        }
-    }
-
-    fn member_unreachable(&mut self, name: &Name, finding: &Finding) {
-        self.flapping.record_outage(&self.cx, name);
-        self.set_reachability(name, Cause::of(finding));
-    }
-
-    fn member_answered(&mut self, name: &Name) {
-        let is_flapping = self.flapping.record_answer(&self.cx, name);
-        self.set_reachability(name, if is_flapping { Cause::Flapping } else { Cause::Answered });
-    }
-
-    fn set_reachability(&mut self, name: &Name, cause: Cause) {
-        let has_changed = self.members.set_reachability(&mut self.cx, name.as_bytes(), cause);
-        if has_changed {
-            self.replica.member_changed(&mut self.cx, self.members.table(), name);
-            self.report_transition(TransitionKind::State, name, None);
-        }
-    }
-
-    fn report_transition(&mut self, kind: TransitionKind, name: &Name, previous: Option<Member>) {
-        if self.cx.config().report_transitions
-            && let Some(record) = self.members.table().get(name.as_bytes())
-        {
-            let transition =
-                Transition { kind, member: record.to_member(), previous, condition: record.condition() };
-            self.cx.outbox.push(Event::Transition(Box::new(transition)));
-        }
-    }
-
-    fn report_change(&mut self, change: &MemberChange) {
-        self.report_change_from(None, change);
-    }
-
-    /// Passes a change of the member table on to the other parts and to the driver. `previous` is the member
-    /// before a join or an update.
-    fn report_change_from(&mut self, previous: Option<Member>, change: &MemberChange) {
-        let cx = &mut self.cx;
-        let name = &change.identity.name;
-        if change.is_departure() {
-            self.queries.stop_waiting_for(cx, name);
-            self.requests.stop_waiting_for(cx, name);
-            cx.streams.remove_waiting(|message| message.to.name() == name.as_bytes());
-        }
-        if change.kind == MemberEventKind::Leave {
-            self.replica.member_left(cx, self.members.table(), &change.identity, change.is_forced);
-        }
-        self.replica.member_changed(cx, self.members.table(), name);
-
-        self.members.log_change(cx, change);
-        self.persistence.record_member(cx, self.members.table(), change);
-        cx.outbox.member_event(cx.now(), change);
-
-        self.recovery.member_changed(cx, change);
-        match change.kind {
-            MemberEventKind::Reap => self.member_reaped(change),
-            MemberEventKind::Update => self.report_transition(TransitionKind::Update, name, previous),
-            _ => self.report_transition(TransitionKind::State, name, previous),
-        }
-    }
-
-    fn member_reaped(&mut self, change: &MemberChange) {
-        self.flapping.remove(&change.identity.name);
-        if let Some(coordinates) = &mut self.coordinates {
-            coordinates.remove(&change.identity.name);
-        }
-
-        if self.cx.config().report_transitions {
-            let transition = Transition::of_reap(change.to_member(), change.is_forced, self.cx.now());
-            self.cx.outbox.push(Event::Transition(Box::new(transition)));
-        }
-    }
-
-    /// Applies a leave intent. Returns whether it is new and should be gossiped on.
-    fn apply_leave(&mut self, leave: &Leave<'_>) -> bool {
-        let outcome = self.members.apply_leave(&mut self.cx, leave, IntentSource::Message);
-        self.report_leave(leave.node, outcome)
-    }
-
-    /// Passes on what a leave intent about `name` has done. Returns whether the intent is new.
-    fn report_leave(&mut self, name: &[u8], outcome: LeaveOutcome) -> bool {
-        match outcome {
-            LeaveOutcome::Ignored => false,
-            LeaveOutcome::UnknownMember(intent) => {
-                self.recovery.stop_waiting_for(&mut self.cx, name);
-                self.members.buffer_intent(&mut self.cx, name, intent)
-            }
-            LeaveOutcome::Applied { change, must_prune } => {
-                if let Some(change) = change {
-                    self.report_change(&change);
-                }
-                if must_prune && let Some(removal) = self.members.prune(name) {
-                    self.report_change(&removal);
-                }
-                true
-            }
-        }
-    }
-
-    fn name_claimed_twice(&mut self, existing: &swim::Member, other: &Address) {
-        if let Some(query) =
-            self.conflict.report(&mut self.cx, self.members.table(), &existing.identity, other)
-        {
-            let started = self.start_query(Requester::NameConflict, &query);
-            self.conflict.begin_vote(&mut self.cx, started);
-        }
-    }
-
-    // Messages
-
-    /// Handles a message from a peer. Unreadable messages are counted and logged.
-    fn receive(&mut self, from: &Address, certificate: Certificate<'_>, bytes: &[u8]) {
-        if let Err(err) = self.route(from, certificate, bytes) {
-            self.cx.reject_malformed(format_args!("message from {from}"), &err);
-        }
-    }
-
-    /// Passes a message to its part. New messages are forwarded byte for byte, which preserves fields of
-    /// later versions.
-    fn route(&mut self, from: &Address, certificate: Certificate<'_>, bytes: &[u8]) -> Result<(), Malformed> {
-        if let Some(kind) = bytes.first().and_then(|byte| extension::Kind::try_from(*byte).ok()) {
-            return self.route_extension(from, certificate, kind, bytes);
-        }
-
-        let (kind, body) = MessageKind::split(bytes)?;
-        let room = self.cx.queues.room();
-        let length_max = match kind {
-            MessageKind::Query | MessageKind::QueryResponse | MessageKind::Relay => DATAGRAM_MAX,
-            // A longer intent cannot be gossiped, so its subject could not refute it.
-            MessageKind::Leave | MessageKind::Join => room,
-            _ => usize::MAX,
-        };
-        if bytes.len() > length_max {
-            return Err(Malformed::TooLong(bytes.len()));
-        }
-
-        let via = if bytes.len() > room { Delivery::Direct } else { Delivery::Gossiped };
-        let reader = &mut Reader::new(body);
-        let (queue, must_forward) = match kind {
-            MessageKind::Leave => (QueueKind::Intent, self.apply_leave(&Leave::read(reader)?)),
-            MessageKind::Join => {
-                let join = Join::read(reader)?;
-                (QueueKind::Intent, self.members.apply_join(&mut self.cx, &join, IntentSource::Message))
-            }
-            MessageKind::UserEvent => {
-                let event = UserEvent::read(reader)?;
-                check_length(&event)?;
-                if self.hold_if_early(from, bytes) {
-                    return Ok(());
-                }
-                (QueueKind::Event, self.receive_event(&event, via))
-            }
-            MessageKind::Query => {
-                let query = serf::Query::read(reader)?;
-                if self.hold_if_early(from, bytes) {
-                    return Ok(());
-                }
-                (QueueKind::Query, self.receive_query(from, &query, via))
-            }
-            MessageKind::QueryResponse => {
-                self.receive_answer(from, certificate, &QueryResponse::read(reader)?);
-                return Ok(());
-            }
-            MessageKind::Relay => {
-                return self.queries.relay(&mut self.cx, self.members.table(), certificate, body);
-            }
-            // Other kinds are never sent as separate messages.
-            other => return Err(Malformed::UnknownSerfKind(other as u8)),
-        };
-
-        if must_forward {
-            self.cx.broadcast(queue, bytes, None, Origin::at(from));
-        }
-        Ok(())
-    }
-
-    /// Passes a message that HashiCorp's Serf does not have to its part.
-    fn route_extension(
-        &mut self,
-        from: &Address,
-        certificate: Certificate<'_>,
-        kind: extension::Kind,
-        bytes: &[u8],
-    ) -> Result<(), Malformed> {
-        self.cx.stats.state_messages += 1;
-        let is_request = matches!(kind, extension::Kind::Request | extension::Kind::Response);
-        let length_max = if is_request { requests::MESSAGE_MAX } else { replication::messages::MESSAGE_MAX };
-        if bytes.len() > length_max {
-            return Err(Malformed::TooLong(bytes.len()));
-        }
-
-        let body = &mut Reader::new(&bytes[1..]);
-        let header = Header::read(body)?;
-        if certificate.is_some_and(|certificate| !certificate.carries(header.from)) {
-            self.cx.stats.refused_claims += 1;
-            let text = format_args!(
-                "message refused: the certificate lacks the name '{}' from={from}",
-                LoggedName(header.from)
-            );
-            self.cx.notice(Severity::Warn, Topic::RefusedClaim, text);
-            return Ok(());
-        }
-
-        let table = self.members.table();
-        if is_request {
-            self.requests.receive(&mut self.cx, table, from, kind, header, body)
-        } else {
-            self.replica.receive(&mut self.cx, table, kind, header, body)
-        }
-    }
-
-    /// Holds a user event or a query of another node if this node has yet to join. Returns whether it did.
-    fn hold_if_early(&mut self, from: &Address, bytes: &[u8]) -> bool {
-        let is_early = self.cutoff.holds_messages(self.cx.config());
-        if is_early {
-            self.early.hold(&mut self.cx, from, bytes);
-        }
-        is_early
-    }
-
-    fn release_early_messages(&mut self) {
-        for message in self.early.release(self.cx.now()) {
-            self.receive(&message.from, None, &message.bytes);
-        }
-    }
-
-    /// Returns whether to forward the event.
-    fn receive_event(&mut self, event: &UserEvent<'_>, via: Delivery) -> bool {
-        let admission = self.events.receive(&mut self.cx, &self.cutoff, event, via);
-        self.persistence.record_message(Clock::Event, admission);
-        admission.is_accepted()
-    }
-
-    /// Returns whether to forward the query.
-    fn receive_query(&mut self, from: &Address, query: &serf::Query<'_>, via: Delivery) -> bool {
-        let receipt =
-            self.queries.receive(&mut self.cx, self.members.table(), &self.cutoff, from, query, via);
-        let is_refused = receipt.internal.as_ref().is_some_and(|query| self.key_queries.refuses(&query.name));
-        let must_forward = receipt.must_forward && !is_refused;
-        self.report_receipt(receipt);
-        must_forward
-    }
-
-    /// Passes on what a received query has done.
-    fn report_receipt(&mut self, receipt: Receipt) {
-        self.persistence.record_message(Clock::Query, receipt.admission);
-        if let Some(query) = receipt.internal {
-            self.route_internal_query(query);
-        }
-    }
-
-    fn route_internal_query(&mut self, query: InternalQuery) {
-        let cx = &mut self.cx;
-        let table = self.members.table();
-        let name = query.name.as_bytes();
-
-        if let Some(operation) = KeyOperation::from_query_name(name) {
-            self.key_queries.push(query.key, operation, query.payload);
-        } else if name == name_conflict::QUERY_NAME.as_bytes() {
-            if let Some(response) = name_conflict::response(cx, table, &query.payload)
-                && let Err(err) = self.queries.respond(cx, table, query.key, &response)
-            {
-                log_respond_error(cx, "name conflict", err);
-            }
-        } else {
-            let name = LoggedName(name);
-            cx.notice(Severity::Warn, Topic::Serf, format_args!("unhandled internal query '{name}'"));
-        }
-    }
-
-    fn receive_answer(&mut self, from: &Address, certificate: Certificate<'_>, answer: &QueryResponse<'_>) {
-        let table = self.members.table();
-        if let Some(vote) = self.queries.receive_answer(&mut self.cx, table, certificate, from, answer) {
-            self.conflict.add_vote(&mut self.cx, table, &vote.from, vote.payload);
-        }
-    }
-
-    // Full states
-
-    fn write_state(&self, out: &mut Vec<u8>) {
-        let members = self.members.local_state();
-        let events = self.events.local_state();
-        let slots = events.slots();
-
-        let state = PushPull {
-            ltime: self.members.time(),
-            status_ltimes: List::of(&members.status_ltimes),
-            left_members: List::of(&members.left),
-            event_ltime: self.events.time(),
-            events: List::of(&slots),
-            query_ltime: self.queries.time(),
-        };
-        serf::put(out, MessageKind::PushPull, |writer| state.write(writer));
-    }
-
-    /// Whether this node has exchanged states with itself. A list of join addresses may include its own.
-    fn is_own_state(&self, state: &[u8]) -> bool {
-        let mut own = Vec::new();
-        self.write_state(&mut own);
-        own == state
-    }
-
-    /// Merges the state of a peer, after the gossip layer has merged its list.
-    pub(crate) fn merge_state(&mut self, bytes: &[u8], exchange: Exchange) {
-        let state: PushPull<'_> = match decode(MessageKind::PushPull, bytes) {
-            Ok(state) => state,
-            Err(err) => return self.cx.reject_malformed(format_args!("remote state"), &err),
-        };
-        if !self.recovery.first_state().is_merged() && self.is_own_state(bytes) {
-            return;
-        }
-
-        let listing = self.cutoff.listing(self.cx.name(), &state);
-        if !self.recovery.first_state().is_merged() {
-            self.first_state_arrives(listing, exchange);
-        }
-        self.recovery.state_merged(self.cx.now(), self.members.table(), listing);
-
-        self.members.merge_clock(&state, exchange);
-        self.events.merge_clock(&state, exchange);
-        self.queries.merge_clock(&state, exchange);
-
-        self.merge_members(&state);
-        self.update_cutoff(&state, listing, exchange);
-
-        let record = |admission| self.persistence.record_message(Clock::Event, admission);
-        self.events.merge_events(&mut self.cx, &self.cutoff, &state, record);
-        self.release_early_messages();
-    }
-
-    fn first_state_arrives(&mut self, listing: Listing, exchange: Exchange) {
-        // A node that has expected no cluster, and is joined by a single new node, has missed nothing.
-        let expects_cluster =
-            self.cx.config().awaits_join || self.recovery.is_rejoining() || exchange.is_initiated;
-        if !expects_cluster && listing == Listing::Neither && self.members.table().len() == 2 {
-            self.replica.found_cluster();
-        }
-        self.replica.joined(&mut self.cx);
-    }
-
-    fn merge_members(&mut self, state: &PushPull<'_>) {
-        let left = left_members(state);
-        for (name, ltime) in &left {
-            let outcome = self.members.merge_left(&mut self.cx, name, *ltime);
-            self.report_leave(name, outcome);
-        }
-
-        self.members.merge_others(&mut self.cx, state, &left);
-    }
-
-    /// The local clocks must have witnessed those of the state before.
-    fn update_cutoff(&mut self, state: &PushPull<'_>, listing: Listing, exchange: Exchange) {
-        let peer = PeerHistory::new(state, listing, self.clocks());
-        if self.cutoff.decide(&peer, exchange, self.joins.running()) {
-            self.persistence.record_cutoff(&self.cutoff);
-        }
-
-        let first_state = self.recovery.first_state();
-        if listing == Listing::ThisNode
-            && first_state.is_outgrown(&self.cx, self.members.table(), &self.cutoff)
-        {
-            self.cutoff.correct(&peer);
-            self.persistence.record_replay_start(&self.cutoff);
-        }
-    }
-
-    /// Handles the join of a peer without Serf state.
-    fn merge_empty_state(&mut self) {
-        self.recovery.state_merged(self.cx.now(), self.members.table(), Listing::Neither);
-        self.cutoff.decide_without_state();
-        self.release_early_messages();
-    }
-
     // Commands
 
     /// Returns the request if it runs at once.
@@ -798,6 +374,11 @@ impl Layer {
     pub(crate) fn write(&mut self, id: CommandId, write: Write) {
         let cluster = self.cluster();
         self.replica.write(&mut self.cx, self.members.table(), cluster, id, write);
+    }
+
+    /// Makes these pairs the whole state of this node.
+    pub(crate) fn set_first_state(&mut self, pairs: &[(u8, String, Vec<u8>)]) {
+        self.replica.set_first_state(&mut self.cx, pairs, self.recovery.first_state().is_merged());
     }
 
     /// Begins the handover of the shared values, unless it has begun. Its end completes the command.
@@ -959,6 +540,7 @@ impl Layer {
     pub(crate) fn next_deadline(&self, next_task: Option<Instant>) -> Option<Deadline> {
         Deadline::earliest([
             Deadline::of(self.members.next_reap(self.cx.config()), Reason::Reap),
+            Deadline::of(self.members.next_doubt(), Reason::Suspicion),
             Deadline::of(self.flapping.next_return(), Reason::Suspicion),
             self.recovery.next_deadline(&self.cx),
             Deadline::of(self.cx.queues.next_check(), Reason::Queue),
@@ -989,6 +571,7 @@ impl Layer {
     /// Handles the deadlines that neither change the member table nor contact a peer.
     pub(crate) fn handle_local_deadlines(&mut self) {
         let cx = &mut self.cx;
+        self.members.send_doubted_leaves(cx);
         let table = self.members.table();
 
         self.recovery.release_silent_if_due(cx);
@@ -1023,122 +606,4 @@ impl Layer {
 pub(crate) struct LeaveRequest {
     pub(crate) name: Name,
     pub(crate) prune: bool,
-}
-
-impl Delegate for Layer {
-    fn notify(&mut self, now: Instant, notification: Notification<'_>) {
-        self.cx.set_now(now);
-        match notification {
-            Notification::Joined(member) => self.member_joined(member),
-            Notification::Dead { member, finding } => self.member_gone(member, Cause::of(finding)),
-            Notification::Left(member) if member.state == State::Left => {
-                self.member_gone(member, Cause::Left)
-            }
-            Notification::Left(_) => {}
-            Notification::Unreachable { member, finding } => self.member_unreachable(&member.name, finding),
-            Notification::Reachable(member) => self.member_answered(&member.name),
-            Notification::Updated(member) => self.member_updated(member),
-            Notification::Conflict { existing, other, .. } => self.name_claimed_twice(existing, other),
-            Notification::Message { bytes: [], .. } => {}
-            Notification::Message { bytes, from, certificate } => {
-                self.cx.stats.messages_received += 1;
-                self.cx.stats.bytes_received += bytes.len() as u64;
-                self.receive(from, certificate, bytes);
-            }
-            Notification::RemoteState { bytes: [], .. } => self.merge_empty_state(),
-            Notification::RemoteState { bytes, join, initiated } => {
-                self.merge_state(bytes, Exchange { is_join: join, is_initiated: initiated });
-            }
-            Notification::PingCompleted { member, rtt, payload } => {
-                if let Some(coordinates) = &mut self.coordinates
-                    && let Some(record) = self.members.table().get(member.name.as_bytes())
-                {
-                    coordinates.receive_ack(&mut self.cx, record, rtt, payload);
-                }
-            }
-            Notification::LostInSilence(member) => {
-                self.recovery.member_failed_in_silence(&mut self.cx, self.members.table(), &member.identity);
-            }
-            Notification::LostUnconfirmed(member) => self.recovery.member_failed_unconfirmed(&member.name),
-            Notification::AnsweredOnlyByStream(member) => {
-                self.replica.probed_by_stream(&mut self.cx, self.members.table(), &member.name);
-            }
-            Notification::UnknownPeer(peer) => {
-                self.recovery.pinged_by_unknown_peer(&self.cx, self.members.table(), peer);
-            }
-        }
-    }
-
-    fn broadcasts(&mut self, to: Recipient, overhead: usize, limit: usize, put: &mut dyn FnMut(&[u8])) {
-        let transmissions =
-            retransmit_limit(self.cx.config().gossip.retransmit_mult, self.members.table().len());
-        let stats = &mut self.cx.stats;
-        self.cx.queues.take(to, overhead, limit, transmissions, &mut |message| {
-            stats.messages_sent += 1;
-            stats.bytes_sent += message.len() as u64;
-            put(message);
-        });
-    }
-
-    fn has_broadcasts(&self) -> bool {
-        !self.cx.queues.is_empty()
-    }
-
-    fn backlog(&self, overhead: usize) -> Backlog {
-        self.cx.queues.backlog(overhead)
-    }
-
-    fn local_state(&mut self, _join: bool, out: &mut Vec<u8>) {
-        self.write_state(out);
-    }
-
-    fn accept_alive(&mut self, claim: &Claim<'_>) -> Result<(), Refusal> {
-        let result = admission::check_alive(self.cx.config(), claim);
-        self.cx.stats.refused_claims += u64::from(result.is_err());
-        result
-    }
-
-    fn accept_merge(&mut self, claims: &[Claim<'_>]) -> Result<(), Refusal> {
-        let result = admission::check_merge(self.cx.config(), claims);
-        self.cx.stats.refused_claims += u64::from(result.is_err());
-        result
-    }
-
-    fn filters_merges(&self) -> bool {
-        let policies = &self.cx.config().policies;
-        policies.identity.is_some() || policies.merge.is_some()
-    }
-
-    /// A peer that the identity policy rejects gets the reason, so that it does not count the join as
-    /// successful.
-    fn explains_refusals(&self) -> bool {
-        self.cx.config().policies.identity.is_some()
-    }
-
-    /// A container or a virtual machine often restarts under its name at another address.
-    fn releases_dead_names(&self) -> bool {
-        true
-    }
-
-    fn detects_unreachable(&self, member: &Identity) -> bool {
-        mark::has_reachability(&member.meta)
-    }
-
-    fn reads_state(&self, member: &Identity) -> bool {
-        mark::has_state(&member.meta)
-    }
-
-    fn reads_parts(&self, member: &Identity) -> bool {
-        mark::has_state(&member.meta) && mark::has_lineage(&member.meta)
-    }
-
-    fn probe_attachment(&mut self, target: &Identity) -> Option<Vec<u8>> {
-        self.replica.digests_for_probe(&mut self.cx, self.members.table(), target)
-    }
-
-    fn ack_payload(&mut self, out: &mut Vec<u8>) -> bool {
-        let Some(coordinates) = &self.coordinates else { return false };
-        coordinates.write_ack(&mut self.cx, out);
-        true
-    }
 }

@@ -3,14 +3,17 @@
 //!
 //! The mark has two bytes of magic and one byte of capability bits. HashiCorp's agents ignore it, but pass it
 //! on with the tags. So it reaches all members, and disappears when another program takes over the name.
+//!
+//! The version of an agent precedes the mark, followed by its length in one byte.
 
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::serf::config::Config;
-use crate::serf::context::Context;
 use crate::serf::member::Member;
 use crate::serf::tags::{self, META_MAX, Tags, TagsTooLong};
-use crate::swim::{Severity, Topic};
+use crate::swim::Identity;
 
 /// The first byte occurs neither in UTF-8 nor at the start of a MessagePack value.
 const MAGIC: [u8; 2] = [0xc1, b'S'];
@@ -22,6 +25,10 @@ const STATE: u8 = 2;
 const CALLS: u8 = 4;
 /// The node knows cluster IDs, forgets deletions, and keeps the further parts of member states.
 const LINEAGE: u8 = 8;
+/// The version of the agent precedes the mark.
+const VERSION: u8 = 16;
+/// The only agent that accepts calls without [`LINEAGE`]. It announces no version.
+const FIRST_AGENT: &str = "0.1.0";
 /// In older versions of the Serf protocol, all bytes of the meta data are the role.
 const MARK_SINCE: u8 = 3;
 
@@ -35,29 +42,51 @@ pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong>
     if config.accepts_calls {
         capabilities |= CALLS;
     }
-    let mark = [MAGIC[0], MAGIC[1], capabilities];
+    let Some(room) = (META_MAX - MAGIC.len() - 1).checked_sub(meta.len()).filter(|_| is_wanted(config))
+    else {
+        return Ok(meta);
+    };
 
-    if is_wanted(config) && meta.len() + mark.len() <= META_MAX {
-        meta.extend(mark);
+    let version = config.agent_version.as_bytes();
+    if let Ok(len @ 1..) = u8::try_from(version.len())
+        && version.len() < room
+    {
+        meta.extend(version);
+        meta.push(len);
+        capabilities |= VERSION;
     }
+    meta.extend([MAGIC[0], MAGIC[1], capabilities]);
     Ok(meta)
+}
+
+/// Whether a member has only changed its mark, as an upgrade does. Handlers do not see the mark.
+pub(super) fn is_only_difference(a: &Identity, b: &Identity) -> bool {
+    a.addr == b.addr && a.versions == b.versions && split(&a.meta).0 == split(&b.meta).0
+}
+
+/// The encoded tags, and the version after them.
+fn split(meta: &[u8]) -> (&[u8], Option<&[u8]>) {
+    let unmarked = meta.split_last().and_then(|(_, rest)| rest.strip_suffix(&MAGIC)).unwrap_or(meta);
+    let with_version = || {
+        let (len, rest) = unmarked.split_last().filter(|_| has(meta, VERSION))?;
+        rest.split_at_checked(rest.len().checked_sub(usize::from(*len))?)
+    };
+    with_version().map_or((unmarked, None), |(tags, version)| (tags, Some(version)))
 }
 
 fn is_wanted(config: &Config) -> bool {
     config.protocol_version >= MARK_SINCE
 }
 
-/// Logs a warning if the meta data of this node has no room for the mark.
-pub(super) fn warn_if_missing(cx: &mut Context, meta: &[u8]) {
-    if is_wanted(cx.config()) && !has_state(meta) {
-        let len = meta.len();
-        let max = META_MAX - MAGIC.len() - 1;
-        let text = format_args!(
+/// The warning for a node whose meta data has no room for the mark.
+pub(super) fn warning(config: &Config, meta: &[u8]) -> Option<String> {
+    let (len, max) = (meta.len(), META_MAX - MAGIC.len() - 1);
+    (is_wanted(config) && !has_state(meta)).then(|| {
+        format!(
             "the tags take {len} bytes, so this node lists no member as unreachable and exchanges no state: \
              shorten them to {max} bytes"
-        );
-        cx.notice(Severity::Warn, Topic::Config, text);
-    }
+        )
+    })
 }
 
 /// Whether a member with this meta data takes part in the detection of unreachable members.
@@ -75,11 +104,28 @@ pub(super) fn has_lineage(meta: &[u8]) -> bool {
     has(meta, LINEAGE)
 }
 
+/// Whether a member with this meta data exchanges the further parts of member states.
+pub(super) fn has_parts(meta: &[u8]) -> bool {
+    has_state(meta) && has_lineage(meta)
+}
+
 impl<I, A> Member<I, A> {
     /// Whether the member is an agent that accepts the calls of other agents.
     #[doc(hidden)]
     pub fn accepts_calls(&self) -> bool {
         has(&self.meta, CALLS)
+    }
+
+    /// The version of Serfdom's agent that the member runs. `None` for other programs, and if its tags leave no room.
+    #[doc(hidden)]
+    pub fn agent_version(&self) -> Option<String> {
+        if self.accepts_calls() && !has_lineage(&self.meta) {
+            return Some(FIRST_AGENT.into());
+        }
+
+        let version = split(&self.meta).1?;
+        let is_plain = version.iter().all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(byte));
+        if is_plain { String::from_utf8(version.into()).ok() } else { None }
     }
 }
 
@@ -91,7 +137,6 @@ fn has(meta: &[u8], capability: u8) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::serf::tests::context_with;
     use crate::swim::{self, Address};
 
     fn config() -> Config {
@@ -106,10 +151,7 @@ mod tests {
 
             assert_eq!(has_reachability(&meta), is_marked, "{len}");
             assert_eq!(tags::decode(&meta), tags);
-
-            let cx = &mut context_with(config());
-            warn_if_missing(cx, &meta);
-            assert_eq!(cx.outbox.pop().is_none(), is_marked, "{len}");
+            assert_eq!(warning(&config(), &meta).is_none(), is_marked, "{len}");
         }
     }
 
@@ -118,6 +160,28 @@ mod tests {
         for accepts_calls in [false, true] {
             let meta = meta(&Config { accepts_calls, ..config() }, &Tags::new()).unwrap();
             assert_eq!((has(&meta, CALLS), has_state(&meta)), (accepts_calls, true));
+        }
+    }
+
+    #[test]
+    fn version_is_announced_if_the_tags_leave_room() {
+        for (len, version, shown) in [
+            (0, "1.2.3", Some("1.2.3")),
+            (496, "1.2.3", Some("1.2.3")),
+            (497, "1.2.3", None),
+            (0, "1\x1b", None),
+        ] {
+            let config = Config { accepts_calls: true, agent_version: version.into(), ..config() };
+            let tags = Tags::from([("k".into(), "v".repeat(len))]);
+            let meta = meta(&config, &tags).unwrap().into();
+            let identity =
+                Identity { name: "a".into(), addr: config.gossip.advertise, meta, versions: [0; 6] };
+            let member = Member::new(&identity, crate::serf::Status::Alive);
+
+            assert_eq!(member.agent_version().as_deref(), shown, "{len}");
+            assert!(member.accepts_calls());
+            assert_eq!(member.tags(), tags);
+            assert_eq!(split(&member.meta).0, tags::encode(5, &tags).unwrap());
         }
     }
 

@@ -59,6 +59,7 @@ mod recovery;
 mod replication;
 mod request;
 mod requests;
+mod resumption;
 pub mod snapshot;
 pub mod state;
 mod stats;

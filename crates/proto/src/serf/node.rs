@@ -28,6 +28,7 @@ use crate::serf::queries::{cluster_size, default_timeout};
 use crate::serf::readiness::Readiness;
 use crate::serf::replication::replica::Set;
 use crate::serf::requests::NewRequest;
+use crate::serf::resumption::Resumption;
 use crate::serf::state::{self, Entry, MemberState, StateError};
 use crate::serf::stats::{Gauges, Stats};
 use crate::serf::tags::Tags;
@@ -102,21 +103,45 @@ impl Node {
         let keys = mem::take(&mut config.gossip.keys);
         let gossip_config = swim::Config { keys, ..config.gossip.clone() };
 
+        let resumption = config.resumption.take();
+        let first_state = config.first_member_state.take();
+
         let mut rng = Rng::from_seed(seed);
         let gossip_seed = rng.seed();
         let mut layer = Layer::new(config, rng, now);
-        let gossip = Gossip::new(gossip_config, gossip_seed, now, &mut layer)?;
+        let mut gossip = Gossip::new(gossip_config, gossip_seed, now, &mut layer)?;
 
-        mark::warn_if_missing(layer.context_mut(), &gossip.config().meta);
+        warn_of_missing_mark(layer.context_mut(), &gossip.config().meta);
 
         // One byte is the type of a user message. Encryption is never turned on or off, so the result stays
         // valid.
         layer.context_mut().queues.set_room(gossip.broadcast_max().saturating_sub(1));
 
+        let resumed = resumption.as_deref().and_then(|bytes| Resumption::of(bytes, layer.context().config()));
+        if let Some(resumed) = &resumed {
+            layer.resume(&mut gossip, resumed);
+        } else if resumption.is_some() {
+            let text = format_args!("the previous process had another name, address or label: starting anew");
+            layer.context_mut().log(Severity::Warn, text);
+        }
+        if let Some(pairs) = first_state {
+            layer.set_first_state(&pairs);
+        }
+
         let mut node = Self { gossip, layer, tasks: Tasks::default(), leave: PendingLeave::default() };
         node.begin_rejoin_round();
         node.layer.request_due_write();
+        if resumed.is_some() {
+            node.after_input();
+        }
         Ok(node)
+    }
+
+    /// What the node that replaces this one needs as [`Config::resumption`], to continue without a gap. Call it after
+    /// [`Command::Pause`] and [`Node::finish`].
+    #[doc(hidden)]
+    pub fn resumption(&self) -> Vec<u8> {
+        self.layer.resumption(&self.gossip)
     }
 
     /// Adds live members from another source, without gossip and events. Known members stay unchanged.
@@ -424,6 +449,7 @@ impl Node {
             | Command::LockKeys { id, .. }
             | Command::ChangeKeys { id, .. }
             | Command::Expel { id, .. }
+            | Command::Pause { id, .. }
             | Command::HandOver { id }
             | Command::Decide { id, .. }
                 if self.state() == NodeState::Shutdown =>
@@ -470,6 +496,7 @@ impl Node {
                 self.expel(name);
                 self.cx_mut().complete(id, Outcome::Ok);
             }
+            Command::Pause { id, duration } => self.pause(id, duration),
             Command::HandOver { id } => self.layer.hand_over(Some(id)),
             Command::Decide { id, decision } => self.layer.decide(id, decision),
             Command::Seeds(list, command) => self.layer.seed_command(list, command),
@@ -548,6 +575,13 @@ impl Node {
         self.layer.prune(name);
     }
 
+    fn pause(&mut self, id: CommandId, duration: Duration) {
+        self.cx_mut().outbox.keep_back();
+        let now = self.cx().now();
+        self.gossip.pause(&mut Cx::new(now, &mut self.layer, None), duration);
+        self.cx_mut().complete(id, Outcome::Ok);
+    }
+
     fn set_tags(&mut self, id: CommandId, tags: Tags) {
         let meta = match mark::meta(self.config(), &tags) {
             Ok(meta) => meta,
@@ -561,7 +595,7 @@ impl Node {
         // The gossip layer rejects new tags if the local policy does, or if this node has left.
         if *self.gossip.local().meta == *meta {
             self.cx_mut().set_tags(tags);
-            mark::warn_if_missing(self.cx_mut(), &meta);
+            warn_of_missing_mark(self.cx_mut(), &meta);
         }
     }
 
@@ -767,6 +801,12 @@ impl Node {
 
         let now = self.cx().now();
         self.gossip.wake(now, &mut self.layer);
+    }
+}
+
+fn warn_of_missing_mark(cx: &mut Context, meta: &[u8]) {
+    if let Some(text) = mark::warning(cx.config(), meta) {
+        cx.notice(Severity::Warn, Topic::Config, format_args!("{text}"));
     }
 }
 

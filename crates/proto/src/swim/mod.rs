@@ -55,6 +55,7 @@ mod members;
 mod membership;
 mod message;
 mod origin;
+mod pauses;
 mod pending;
 mod quota;
 mod reachability;

@@ -32,6 +32,8 @@ pub(crate) enum Timer {
     /// The next round with changes of the replicated state.
     StateGossip(Readers),
     Suspicion(Slot),
+    /// The end of the pause that a member has announced.
+    Pause(Slot),
     GossipTick,
     /// The next urgent round, which does not wait for the gossip tick.
     UrgentGossip,
@@ -39,6 +41,8 @@ pub(crate) enum Timer {
     Verification,
     /// Nodes that claim the names of dead members may take them over (`detector/recovery.rs`).
     Claimants,
+    /// A node that has just started tells its members about itself (`detector/recovery.rs`).
+    Introduction,
     Stream(StreamId),
     Command(CommandId),
     /// The second state exchange of a join is due.
@@ -54,8 +58,9 @@ impl Timer {
             Self::ProbeUnanswered | Self::ProbeTimeout | Self::ProbeDeadline => Reason::Ack,
             Self::Relay(_) | Self::Check(_) | Self::Ping(_) => Reason::Ack,
             Self::ProbeRepeat | Self::Inquiry(_) | Self::Observation(_) => Reason::Ack,
-            Self::Suspicion(_) | Self::Verdict(_) | Self::Claimants => Reason::Suspicion,
+            Self::Suspicion(_) | Self::Verdict(_) | Self::Pause(_) | Self::Claimants => Reason::Suspicion,
             Self::GossipTick | Self::UrgentGossip | Self::Reports | Self::StateGossip(_) => Reason::Gossip,
+            Self::Introduction => Reason::Gossip,
             Self::PushPull => Reason::PushPull,
             Self::Stream(_) => Reason::Stream,
             Self::Command(_) | Self::JoinAgain(_) | Self::JoinRetry(_) => Reason::Command,

@@ -213,9 +213,15 @@ impl Life<'_> {
         self.sim.state_disk(at).is_complete()
     }
 
-    /// Most nodes keep a disk of the cluster. Otherwise the new ones are a majority, and rightly begin another cluster.
+    /// Most nodes keep a disk of the cluster. Otherwise the new ones are a majority, and rightly begin another cluster. So
+    /// do new nodes that reach only each other: unlike an agent's join list, a single join does not count silent seeds.
     fn can_spare_disk(&self, at: NodeIndex) -> bool {
-        2 * (0..self.nodes).filter(|other| *other != at && self.has_cluster_disk(*other)).count() > self.nodes
+        let side = |at: &NodeIndex| self.sim.network.partitions.get(at);
+        let others = || (0..self.nodes).filter(|other| *other != at);
+        let near: Vec<_> = others().filter(|other| side(other) == side(&at)).collect();
+
+        2 * others().filter(|other| self.has_cluster_disk(*other)).count() > self.nodes
+            && (near.is_empty() || near.iter().any(|other| self.has_cluster_disk(*other)))
     }
 
     fn start(&mut self, at: NodeIndex) {

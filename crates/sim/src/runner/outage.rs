@@ -51,7 +51,8 @@ fn lists(sim: &Sim, at: NodeIndex, of: NodeIndex) -> bool {
 }
 
 impl Runner<'_> {
-    /// Lets random nodes of a healthy cluster have an outage, one after another.
+    /// Lets random nodes of a healthy cluster have an outage, one after another. Then one restarts with a pause, and
+    /// most restart at once.
     pub(super) fn outages(&mut self, scenario: &Scenario) -> Verdict {
         let live = self.live_nodes();
         if live.len() < 2 {
@@ -72,7 +73,16 @@ impl Runner<'_> {
             self.run(self.sim.now() + 10 * SECOND)?;
             self.await_state()?;
         }
-        Ok(())
+
+        let is_exact = !is_slow && scenario.link.loss == 0.0;
+        self.restart_with_pause(live[rng.below(live.len())], rng.duration(10 * SECOND), is_exact)?;
+        self.await_agreement(&live, limit)?;
+        self.await_state()?;
+
+        self.restart_most(&live, rng)?;
+        self.await_agreement(&live, limit)?;
+        self.run(self.sim.now() + 10 * SECOND)?;
+        self.await_state()
     }
 
     fn perform_outage(&mut self, at: NodeIndex, outage: Outage, time: Duration) -> Verdict {

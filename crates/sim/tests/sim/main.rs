@@ -2,6 +2,7 @@
 
 mod outages;
 mod readiness;
+mod restarts;
 mod seeds;
 mod simulator;
 mod state;

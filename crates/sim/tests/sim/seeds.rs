@@ -307,3 +307,27 @@ fn first_join_is_given_up_after_its_last_retry() {
     assert_eq!((cluster.attempts(), cluster.events.last()), (3, Some(&SeedEvent::GaveUp)));
     assert!(!cluster.is_one());
 }
+
+#[test]
+fn four_of_five_that_leave_and_return_together_are_listed_within_two_seconds() {
+    for seed in 0..200 {
+        let mut cluster = Cluster::apart(seed, 5, &[0, 1, 2]);
+        cluster.follow(0..5);
+        cluster.run(5 * SECOND);
+
+        for at in 0..4 {
+            cluster.sim.command(at, |id| Command::Leave { id });
+        }
+        cluster.run(2 * SECOND);
+        (0..4).for_each(|at| cluster.sim.kill(at));
+        for turn in 0..4 {
+            let at = (turn + seed as usize) % 4;
+            cluster.sim.start(at).unwrap();
+            cluster.follow([at]);
+            cluster.run(Duration::from_millis(seed % 30));
+        }
+
+        cluster.run(2 * SECOND);
+        assert!(cluster.is_one(), "seed {seed}");
+    }
+}

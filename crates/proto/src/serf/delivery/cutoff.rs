@@ -129,6 +129,16 @@ impl Cutoff {
         }
     }
 
+    pub(crate) fn is_decided(&self) -> bool {
+        self.stage != Stage::Undecided
+    }
+
+    /// Continues with the decision of the node that this one replaces.
+    pub(crate) fn resume(&mut self, start: Times) {
+        self.start = start;
+        self.stage = Stage::Final;
+    }
+
     /// Keeps the current times. No push/pull decides on them any more.
     pub(crate) fn make_final(&mut self) {
         self.stage = Stage::Final;

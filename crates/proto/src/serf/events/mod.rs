@@ -138,6 +138,20 @@ impl Events {
         self.duplicates.clock_mut().witness_clock(state.event_ltime, exchange.is_initiated);
     }
 
+    /// Stores the events in the full state of this node's predecessor, which has reported them.
+    pub(crate) fn remember(&mut self, cx: &mut Context, state: &PushPull<'_>) {
+        let mut slots: Vec<UserEvents<'_>> = state.events.iter().flatten().collect();
+        slots.sort_by_key(|slot| slot.ltime);
+
+        for UserEvents { ltime, events } in slots {
+            for Event { name, payload } in events.iter() {
+                let key = (name, payload.as_deref().unwrap_or_default());
+                let _ = self.duplicates.admit(cx, 0, ltime, key, Delivery::Direct);
+                self.buffer.push(ltime, StoredEvent { name: name.into(), payload: payload.map(Arc::from) });
+            }
+        }
+    }
+
     /// Reports the new events in the full state of a peer. `on_event` receives the decision about each event.
     pub(crate) fn merge_events(
         &mut self,

@@ -17,6 +17,7 @@
 //! also have the kind of intent. Nothing in it is gossiped on.
 
 pub(super) mod admission;
+mod doubts;
 pub(super) mod intents;
 mod log;
 pub(super) mod name_conflict;
@@ -27,6 +28,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use self::doubts::{DOUBT_TIME, Doubts};
 use self::intents::{Intent, IntentBuffer, IntentKind, IntentSource};
 use self::log::MemberLog;
 use self::table::{Record, Table};
@@ -38,8 +40,9 @@ use crate::serf::lamport::{LamportClock, TRUSTED_MAX};
 use crate::serf::member::Status;
 use crate::serf::message::{Exchange, encode};
 use crate::serf::output::broadcast::QueueKind;
+use crate::serf::resumption::SavedMember;
 use crate::serf::snapshot::Snapshot;
-use crate::swim::{self, Identity, Instant, LoggedName, Name, Origin, Severity, Topic};
+use crate::swim::{self, Address, Identity, Instant, LoggedName, Name, Origin, Peer, Severity, Topic};
 use crate::wire::serf::{Join, Leave, PushPull};
 use crate::wire::{MessageKind, tags};
 
@@ -73,6 +76,7 @@ pub(crate) struct MemberState<'a> {
 pub(crate) struct Members {
     table: Table,
     intents: IntentBuffer,
+    doubts: Doubts,
     clock: LamportClock,
     last_reap: Instant,
     log: MemberLog,
@@ -83,6 +87,7 @@ impl Members {
         Self {
             table: Table::new(hash_seed),
             intents: IntentBuffer::default(),
+            doubts: Doubts::default(),
             clock: LamportClock::START,
             last_reap: Instant::ZERO,
             log: MemberLog::default(),
@@ -138,6 +143,15 @@ impl Members {
         }
     }
 
+    /// Gives a listed member the status that it had before a restart of this node.
+    pub(crate) fn resume(&mut self, now: Instant, saved: &SavedMember<'_>) {
+        let Some(at) = self.table.find(saved.name) else { return };
+        let condition = saved.condition(now);
+        self.table.record_mut(at).set_status_ltime(saved.ltime, IntentSource::Message);
+        self.table.set_status(at, saved.status(), condition.cause.clone(), condition.since);
+        self.table.set_condition(at, condition);
+    }
+
     /// Applies the join of a member that was unknown or gone. The first one is the local node.
     pub(crate) fn mark_joined(&mut self, cx: &mut Context, identity: &Arc<Identity>) -> MemberChange {
         let at = match self.table.find(identity.name.as_bytes()) {
@@ -167,6 +181,7 @@ impl Members {
             IntentKind::Leave => {
                 self.table.record_mut(at).set_status_ltime(intent.ltime, IntentSource::Message);
                 self.table.set_status(at, Status::Leaving, Cause::Left, now);
+                self.doubts.insert(now, &identity.name);
             }
         }
         at
@@ -298,6 +313,9 @@ impl Members {
         let change = match status {
             Status::None => return LeaveOutcome::Ignored,
             Status::Alive => {
+                if cx.now().since(record.condition().since) < DOUBT_TIME {
+                    self.doubts.insert(cx.now(), record.name());
+                }
                 // An intent does not name its author. An unreachable member has not sent it.
                 let cause = if record.is_unreachable() { Cause::Forced } else { Cause::Left };
                 self.table.set_status(at, Status::Leaving, cause, cx.now());
@@ -358,6 +376,26 @@ impl Members {
 
         let text = format_args!("refuting an older leave intent at time {time}");
         cx.notice(Severity::Debug, Topic::Refute, text);
+    }
+
+    /// Sends the latest join intent of this node to a peer that has passed on a leave of it. Gossip may miss that peer.
+    pub(crate) fn answer_leave(&self, cx: &mut Context, node: &[u8], from: &Address) {
+        if cx.is_me(node)
+            && cx.is_alive()
+            && let Some(record) = self.table.get(node)
+        {
+            let join = Join { ltime: record.status_ltime(), node };
+            cx.send(Peer { addr: from.clone(), name: None }, encode(MessageKind::Join, &join));
+        }
+    }
+
+    /// The next time to call [`Members::send_doubted_leaves`].
+    pub(crate) fn next_doubt(&self) -> Option<Instant> {
+        self.doubts.next_attempt()
+    }
+
+    pub(crate) fn send_doubted_leaves(&mut self, cx: &mut Context) {
+        self.doubts.send_due(cx, &self.table);
     }
 
     // Full states

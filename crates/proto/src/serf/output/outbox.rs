@@ -14,6 +14,7 @@ use core::time::Duration;
 use crate::serf::config::Config;
 use crate::serf::event::MemberEventKind::{self, Failed, Join, Leave, Reap, Update};
 use crate::serf::event::{Event, MemberChange, MemberEvent, UserEvent};
+use crate::serf::mark;
 use crate::serf::member::Status;
 use crate::swim::{EVENTS_KEPT, Instant, Name};
 
@@ -41,6 +42,8 @@ pub(crate) struct Outbox {
     /// The held user events: for each name, those with the latest Lamport time. No list is empty.
     user_events: BTreeMap<Name, Vec<UserEvent>>,
     user_bytes: usize,
+    /// After [`Outbox::keep_back`]: the member events and user events that the successor of this node reports.
+    kept: Option<Vec<Event>>,
 }
 
 impl Outbox {
@@ -54,11 +57,36 @@ impl Outbox {
             user_window: Window::new(config.user_coalesce_period, config.user_quiescent_period),
             user_events: BTreeMap::new(),
             user_bytes: 0,
+            kept: None,
         }
     }
 
     pub(crate) fn push(&mut self, event: Event) {
-        self.events.push_back(event);
+        match &mut self.kept {
+            Some(kept) if matches!(event, Event::Member(_) | Event::User(_)) => kept.push(event),
+            // Its handler would be cut off, and only this node could send the response.
+            Some(_) if matches!(event, Event::Query(_)) => {}
+            _ => self.events.push_back(event),
+        }
+    }
+
+    /// Reports no further member events, user events and queries.
+    pub(crate) fn keep_back(&mut self) {
+        self.kept.get_or_insert_default();
+    }
+
+    pub(crate) fn kept(&self) -> &[Event] {
+        self.kept.as_deref().unwrap_or_default()
+    }
+
+    /// Drops the member events so far, because the predecessor of this node has reported these members.
+    pub(crate) fn assume_reported(&mut self, members: impl Iterator<Item = MemberChange>) {
+        self.events.retain(|event| !matches!(event, Event::Member(_)));
+        self.changes.clear();
+        self.member_window.close();
+        if self.member_window.is_on() {
+            self.reported = members.map(|change| (change.identity.name.clone(), change)).collect();
+        }
     }
 
     /// Removes the next event to report.
@@ -167,7 +195,9 @@ impl Outbox {
 
         let mut groups: Vec<Vec<UserEvent>> = mem::take(&mut self.user_events).into_values().collect();
         groups.sort_by_key(|group| group[0].ltime);
-        self.events.extend(groups.into_iter().flatten().map(Event::User));
+        for event in groups.into_iter().flatten() {
+            self.push(Event::User(event));
+        }
     }
 }
 
@@ -225,7 +255,7 @@ fn difference(before: Option<&MemberChange>, change: &MemberChange) -> &'static 
     match change.kind {
         Join | Update => match alive {
             None => &[Join],
-            Some(before) if before.identity == change.identity => &[],
+            Some(before) if mark::is_only_difference(&before.identity, &change.identity) => &[],
             Some(_) => &[Update],
         },
         kind if reported == Some(kind) => &[],

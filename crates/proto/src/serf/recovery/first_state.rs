@@ -11,6 +11,7 @@ use crate::serf::delivery::cutoff::{Cutoff, Listing};
 use crate::serf::member::Status;
 use crate::serf::members::table::{Record, Table};
 use crate::serf::readiness::Readiness;
+use crate::serf::resumption::Progress;
 use crate::swim::{Backoff, Instant, Peer};
 
 /// Pause after the first fetch. It doubles with each further one, [`DOUBLINGS_MAX`] times. Datagrams are
@@ -45,6 +46,8 @@ pub(crate) struct FirstState {
     members: usize,
     /// Whether a state was merged after the cluster had grown beyond them.
     has_second_state: bool,
+    /// Whether the last state was merged before a restart. Gossip has gone on meanwhile.
+    is_stale: bool,
     /// An unknown peer that lists this node.
     unknown_peer: Option<Peer>,
     next_fetch: Option<Instant>,
@@ -58,7 +61,19 @@ impl FirstState {
         Self { started: now, ..Self::default() }
     }
 
-    pub(super) fn has_begun_settling(&self) -> bool {
+    pub(super) fn resume(&mut self, now: Instant, table: &Table, progress: Progress) {
+        if progress.is_merged {
+            self.merged_at = Some(now);
+            self.members = table.len();
+            self.has_rejoined = progress.is_settled;
+            self.is_stale = true;
+        }
+        if progress.is_settled {
+            self.settles_at = Some(now);
+        }
+    }
+
+    pub(crate) fn has_begun_settling(&self) -> bool {
         self.settles_at.is_some()
     }
 
@@ -116,6 +131,7 @@ impl FirstState {
         }
 
         self.fetches = 0;
+        self.is_stale = false;
         if !self.is_merged() {
             self.merged_at = Some(now);
             self.has_rejoined = listing == Listing::ThisNode;
@@ -142,8 +158,9 @@ impl FirstState {
             self.unknown_peer.take_if(|peer| table.is_present(peer.name()));
         }
 
-        let needs_state =
-            !self.is_merged() || (!self.has_second_state && self.is_outgrown(cx, table, cutoff));
+        let needs_state = !self.is_merged()
+            || self.is_stale
+            || (!self.has_second_state && self.is_outgrown(cx, table, cutoff));
         let has_source = self.unknown_peer.is_some() || (needs_state && table.has_alive_peers(cx.name()));
         if !has_source || !cx.is_probing() {
             self.next_fetch = None;

@@ -28,6 +28,7 @@ use crate::serf::joins::Joins;
 use crate::serf::member::Status;
 use crate::serf::members::table::Table;
 use crate::serf::replication::replica::{Cluster, Unlisted};
+use crate::serf::resumption::Progress;
 use crate::serf::snapshot::Snapshot;
 use crate::swim::{
     Address, Callee, ContactReason, Contacts, ExchangeError, Identity, Instant, ListId, LoggedName, Name,
@@ -67,6 +68,15 @@ impl Recovery {
 
     pub(crate) fn silent(&self) -> &SilentMembers {
         &self.silent
+    }
+
+    pub(crate) fn is_alone(&self) -> bool {
+        self.is_alone
+    }
+
+    /// The members that are not listed, and that are called without a time limit.
+    pub(crate) fn missing_members(&self) -> impl Iterator<Item = &Peer> {
+        self.contacts.members(ContactReason::Missing)
     }
 
     pub(crate) fn is_rejoining(&self) -> bool {
@@ -297,6 +307,21 @@ impl Recovery {
         failed: Vec<(Address, ExchangeError)>,
     ) {
         self.contacts.seeds_called(&surroundings(cx, table), list, contacted, failed);
+    }
+
+    // A restart with a resumption
+
+    pub(crate) fn resume(&mut self, cx: &Context, table: &Table, progress: Progress) {
+        self.first_state.resume(cx.now(), table, progress);
+        self.is_alone = progress.is_alone;
+        if progress.is_merged || progress.is_alone {
+            self.end_rejoin();
+        }
+    }
+
+    pub(crate) fn resume_missing(&mut self, now: Instant, name: &Name, addr: &Address) {
+        self.contacts.member_lost(now, name, addr, ContactReason::Remembered);
+        self.contacts.member_missing(name);
     }
 
     // The members of the snapshot

@@ -24,6 +24,8 @@ use crate::swim::{Backoff, Instant, Name, Peer};
 const PAUSE_PART: u32 = 4;
 /// The pause doubles this often while repairs find nothing: the member lists or the limits of two nodes may differ.
 const DOUBLINGS_MAX: u32 = 8;
+/// Repairs that fail double it only this often, so that a node catches up soon after a firewall is opened.
+const FAILED_DOUBLINGS_MAX: u32 = 4;
 /// A repair ends after this many stream timeouts, so that a slow or faulty peer cannot keep it for ever. The next
 /// one continues with what is still missing.
 const TIMEOUTS_MAX: u32 = 6;
@@ -232,7 +234,9 @@ impl Repairs {
     }
 
     pub(super) fn abort(&mut self, cx: &mut Context) {
+        let fruitless_max = self.fruitless.max(FAILED_DOUBLINGS_MAX);
         if self.end(cx).is_some() {
+            self.fruitless = self.fruitless.min(fruitless_max);
             cx.stats.state_repairs_failed += 1;
         }
     }

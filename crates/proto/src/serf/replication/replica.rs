@@ -1,9 +1,10 @@
 //! [`Replica`]: the coordinator of the replicated state of one node.
 //!
-//! This file has its reads, writes and deadlines. `receive` handles messages, and `upkeep` the decisions about the whole
-//! store.
+//! This file has its reads, writes and deadlines. `receive` handles messages, `upkeep` the decisions about the whole
+//! store, and `restarts` what a node passes to its successor.
 
 mod receive;
+mod restarts;
 mod upkeep;
 
 use alloc::string::String;

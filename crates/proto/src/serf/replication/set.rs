@@ -18,6 +18,6 @@ impl Set {
     /// Whether a member has this set. Version 0.1 would log each message about parts.
     pub(super) fn is_kept_by(self, member: &Record) -> bool {
         let meta = &member.identity().meta;
-        mark::has_state(meta) && (self != Self::Parts || mark::has_lineage(meta))
+        if self == Self::Parts { mark::has_parts(meta) } else { mark::has_state(meta) }
     }
 }

@@ -191,6 +191,16 @@ impl Sets {
         self.store_mut(Set::MemberStates).insert(entry);
     }
 
+    /// Stores a part of a member's state, as the predecessor of this node had it.
+    pub(super) fn restore_part(&mut self, cx: &mut Context, table: &Table, set: Set, entry: Entry) {
+        let Some(owner) = owner_of(set, entry.key.as_bytes()).map(|(owner, _)| Name::from(owner)) else {
+            return;
+        };
+        if is_owner(table, set, &owner) && is_valid(set, &entry) {
+            self.insert_part(cx, set, &owner, entry, table.is_present(owner.as_bytes()));
+        }
+    }
+
     /// Replaces a part of the state of this node. Returns the entry that it had before.
     pub(super) fn write_own_part(
         &mut self,

@@ -53,6 +53,10 @@ impl Writer {
         Self { storage, waiting: Vec::new(), storing: None, confirmations: Vec::new() }
     }
 
+    pub(super) fn has_disk(&self) -> bool {
+        self.storage.is_some()
+    }
+
     /// The number of writes that wait for the next batch.
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()

@@ -84,6 +84,8 @@ struct Probe {
     nacks: Vec<Address>,
     stream: Option<StreamId>,
     stream_answered: bool,
+    /// Whether the host of the target has accepted or refused a connection.
+    has_host_answered: bool,
     /// An ack for the target came from a peer whose certificate does not carry the target's name.
     has_relayed_ack: bool,
     /// Another node has the address now, and would log each ping.
@@ -128,6 +130,8 @@ pub(crate) struct Repeat {
 pub(crate) struct ProbeEnd {
     /// The target, if it did not answer.
     pub(crate) unreachable: Option<Unreachable>,
+    /// Whether its host has neither accepted nor refused a connection.
+    pub(crate) is_host_silent: bool,
     /// The stream of the probe, if it is still open.
     pub(crate) stream: Option<StreamId>,
     /// The round-trip time, if the first ping was answered.
@@ -244,6 +248,7 @@ impl Prober {
             nacks: Vec::new(),
             stream: None,
             stream_answered: false,
+            has_host_answered: false,
             has_relayed_ack: false,
             has_found_other_node: false,
         });
@@ -282,6 +287,7 @@ impl Prober {
             && probe.target == slot
         {
             probe.needs_inquiry = false;
+            probe.has_host_answered = true;
         }
     }
 
@@ -305,6 +311,7 @@ impl Prober {
         {
             probe.stream = None;
             probe.stream_answered |= result.is_ok();
+            probe.has_host_answered |= matches!(result, Err(ExchangeError::ConnectionRefused(_)));
             probe.has_found_other_node |= *result == Err(ExchangeError::Closed);
         }
     }
@@ -406,7 +413,12 @@ impl Prober {
         let symptom = if probe.has_relayed_ack { Symptom::RelayedAck } else { Symptom::Silence };
         let unreachable = Unreachable { slot: probe.target, incarnation: probe.incarnation, symptom };
         let missing = if probe.expected_nacks == 0 { 1 } else { probe.expected_nacks - probe.nacks.len() };
-        ProbeEnd { unreachable: Some(unreachable), ..self.finish(env, &probe, missing as i32) }
+        let is_host_silent = !probe.has_host_answered;
+        ProbeEnd {
+            unreachable: Some(unreachable),
+            is_host_silent,
+            ..self.finish(env, &probe, missing as i32)
+        }
     }
 
     fn finish(&mut self, env: &mut Env, probe: &Probe, health_change: i32) -> ProbeEnd {

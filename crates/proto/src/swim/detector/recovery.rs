@@ -1,13 +1,14 @@
 //! Recovery after an outage or a restart. Gossip about a node ends within a second, and a node that was away
 //! has missed it. Only that node can refute an accusation, so each of these rules sends it one directly:
 //!
-//! - A node that is listed as dead sends a ping, or answers a push/pull.
+//! - A node that is listed as gone sends a ping, or one that is listed as dead answers a push/pull.
 //! - A node announces an incarnation that is not above the stored one.
 //! - A member dies after a second address has claimed its name. It may have restarted there.
 //! - This node receives an answer after a silence, in which its own accusations were lost.
 //!
 //! In the other direction, this node sends its own refutation directly to a peer that gossip does not reach, and
-//! the refutation of its death to each member of a small cluster.
+//! the refutation of its death to each member of a small cluster. There it also answers a return after a leave, and
+//! introduces itself to the members that it finds soon after its start.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -26,7 +27,7 @@ use crate::swim::quota::Quota;
 use crate::swim::time::Instant;
 use crate::swim::time_map::TimeMap;
 use crate::swim::timer::Timer;
-use crate::wire::swim::{Kind, Ping};
+use crate::wire::swim::{Accusation, Kind, Ping};
 
 /// Most stored claimants. The oldest one is dropped first; it returns later, when it pings a member.
 const CLAIMANTS_MAX: usize = 64;
@@ -34,6 +35,10 @@ const CLAIMANTS_MAX: usize = 64;
 const CLAIMANT_AGE_MAX: Duration = Duration::from_secs(120);
 /// Probe intervals without an answer that count as a silence.
 const SILENT_INTERVALS: u32 = 2;
+/// Probe intervals for which a node usually runs on after its leave.
+const LEAVING_INTERVALS: u32 = 2;
+/// Probe intervals after its start in which a node introduces itself.
+const YOUNG_INTERVALS: u32 = 10;
 /// Most accusations that are repeated after a silence. A node suspects at most one member per probe.
 const REPEATED_MAX: usize = 16;
 /// Maximum number of requests per second to refute a stored state, for nodes whose address is not proven.
@@ -56,6 +61,7 @@ pub(crate) struct Recovery {
     requests: Quota,
     /// A forged accusation causes no further announcement of a return before this time.
     next_return: Instant,
+    started: Instant,
 }
 
 /// A peer that has passed on an accusation.
@@ -67,13 +73,14 @@ pub(crate) struct AccusingPeer<'a> {
 }
 
 impl Recovery {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self {
             last_answer: Instant::ZERO,
             last_datagram_answer: Instant::ZERO,
             claimants: TimeMap::default(),
             requests: Quota::new(REFUTATION_REQUESTS),
             next_return: Instant::ZERO,
+            started: now,
         }
     }
 
@@ -103,7 +110,7 @@ impl Recovery {
     }
 
     /// Handles a ping for this node's name, unless its sender is a present member. Notifies the delegate, and
-    /// returns the accusation if the sender is listed as dead.
+    /// returns the accusation if the sender is listed as gone.
     pub(crate) fn handle_named_ping(
         &mut self,
         env: &Env,
@@ -117,8 +124,14 @@ impl Recovery {
             return None;
         }
 
+        let is_recent =
+            |at| env.now().since(at) < env.config().probe_interval.saturating_mul(LEAVING_INTERVALS);
         let death = match view.members().get(sender.name()) {
-            Some(member) if member.state == State::Dead => refutable_death(env, member, &sender),
+            // Other programs still probe at the end of a leave. A successor must not take the answer for a call.
+            Some(member) if member.state == State::Left && member.since.is_some_and(is_recent) => {
+                return None;
+            }
+            Some(member) if member.state.is_gone() => refutable_death(env, member, &sender),
             Some(_) => return None,
             None => view.departed_incarnation(env.now(), sender.name()),
         };
@@ -193,17 +206,38 @@ impl Recovery {
             return Vec::new();
         }
         self.next_return = env.now() + env.config().probe_interval;
+        tell_members(view, |_| true)
+    }
 
-        let local = view.local();
-        let message = encode_alive(&Claim::alive(local, local.incarnation));
-        (view.members().iter())
-            .filter(|member| !member.state.is_gone() && member.name != local.name)
-            .map(|member| Outgoing {
-                to: member.peer(),
-                message: message.clone(),
-                piggyback: Piggyback::Nothing,
-            })
-            .collect()
+    /// Schedules [`Recovery::introduce`] for a new member. Nodes that start together gossip before they list each other.
+    pub(crate) fn schedule_introduction(&self, env: &mut Env) {
+        let youth = env.config().probe_interval.saturating_mul(YOUNG_INTERVALS);
+        if env.now().since(self.started) < youth && env.timers.get(&Timer::Introduction).is_none() {
+            env.set_timer(Timer::Introduction, env.config().gossip_interval);
+        }
+    }
+
+    /// Returns the current claim of this node for the members of a small cluster that have the mark.
+    pub(crate) fn introduce(&self, cx: &Cx<'_>, view: &View) -> Vec<Outgoing> {
+        if view.members().present() > TOLD_MEMBERS_MAX || view.has_left() {
+            return Vec::new();
+        }
+        tell_members(view, |member| cx.detects_unreachable(member))
+    }
+
+    /// Returns the current claim of this node for a member of a small cluster that has returned after a leave. It may have
+    /// joined a peer that has just returned too, and does not list this node yet.
+    pub(crate) fn answer_return(&mut self, env: &Env, view: &View, claim: &Claim<'_>) -> Option<Outgoing> {
+        if view.members().present() > TOLD_MEMBERS_MAX || view.has_left() || !self.requests.take(env.now()) {
+            return None;
+        }
+
+        let message = encode_alive(&Claim::alive(view.local(), view.local().incarnation));
+        Some(Outgoing {
+            to: Peer::new(claim.addr(), claim.name.into()),
+            message,
+            piggyback: Piggyback::Nothing,
+        })
     }
 
     /// Stores a second address for the name of a member. Returns true if this node should check whether the
@@ -251,6 +285,35 @@ impl Recovery {
     }
 }
 
+/// The current claim of this node for each other present member that `fits`.
+fn tell_members(view: &View, fits: impl Fn(&Member) -> bool) -> Vec<Outgoing> {
+    let local = view.local();
+    let message = encode_alive(&Claim::alive(local, local.incarnation));
+    (view.members().iter())
+        .filter(|member| !member.state.is_gone() && member.name != local.name && fits(member))
+        .map(|member| Outgoing { to: member.peer(), message: message.clone(), piggyback: Piggyback::Nothing })
+        .collect()
+}
+
+/// Notifies the delegate if a node that is not listed has accused this node. It lists this node, like one that pings it.
+pub(crate) fn notify_of_unknown_accuser(
+    env: &Env,
+    cx: &mut Cx<'_>,
+    view: &View,
+    accusation: &Accusation<'_>,
+    from: &Address,
+) {
+    let members = view.members();
+    let is_unknown = accusation.node == env.config().name.as_bytes()
+        && (1..=CLAIM_MAX).contains(&accusation.from.len())
+        && members.get(accusation.from).is_none()
+        && env.config().allows(&from.host);
+    // A member has only passed the accusation on.
+    if is_unknown && !members.iter().any(|member| member.addr.same_socket(from)) {
+        cx.notify(Notification::UnknownPeer(&Peer::new(from.clone(), accusation.from.into())));
+    }
+}
+
 /// The sender of a probe's stream ping. After a reboot such a ping can arrive long before the next datagram.
 pub(crate) fn stream_ping_sender(cx: &Cx<'_>, ping: &Ping<'_>) -> Option<Peer> {
     let source = cx.trusted_source(&ping.source);
@@ -280,7 +343,7 @@ mod tests {
     fn first_answer_after_a_silence_repeats_the_accusations() {
         let mut env = env();
         let mut view = view(&mut env, 3);
-        let mut recovery = Recovery::new();
+        let mut recovery = Recovery::new(Instant::ZERO);
         view.apply_suspect(&mut env, &cx(&mut ()), &ACCUSATION);
         env.set_time(env.now() + Duration::from_secs(3));
 
@@ -295,7 +358,7 @@ mod tests {
     fn claimant_is_invited_once_after_the_member_has_died() {
         let mut env = env();
         let mut view = view(&mut env, 3);
-        let mut recovery = Recovery::new();
+        let mut recovery = Recovery::new(Instant::ZERO);
         assert!(recovery.record_claimant(&env, &view, slot(&view, 1), address(9)));
         assert!(recovery.invite_claimants(&env, view.members()).is_empty());
 
@@ -311,7 +374,7 @@ mod tests {
         for (members, told) in [(9, 8), (17, 0)] {
             let mut env = env();
             let view = view(&mut env, members);
-            let mut recovery = Recovery::new();
+            let mut recovery = Recovery::new(Instant::ZERO);
 
             assert_eq!(recovery.announce_return(&env, &view).len(), told);
             assert!(recovery.announce_return(&env, &view).is_empty());
@@ -321,7 +384,7 @@ mod tests {
     #[test]
     fn requests_to_unproven_addresses_are_limited() {
         let env = env();
-        let mut recovery = Recovery::new();
+        let mut recovery = Recovery::new(Instant::ZERO);
         let node = identity(1);
         let claim = Claim::alive(&node, 1);
 

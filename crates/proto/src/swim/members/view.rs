@@ -164,6 +164,14 @@ impl View {
         forgotten
     }
 
+    /// Stores the leave of a node that only a peer lists. If it returns through this node, it must still refute that.
+    pub(crate) fn record_unlisted_leave(&mut self, now: Instant, claim: &Claim<'_>) {
+        let is_news = self.departed.get(now, claim.name).is_none_or(|last| last < claim.incarnation);
+        if is_news && claim.incarnation <= INCARNATION_TRUSTED && self.members.find(claim.name).is_none() {
+            self.departed.insert(now, claim.name.into(), claim.incarnation);
+        }
+    }
+
     // The local node.
 
     /// Declares the local node alive with a new incarnation: at the start, and after a change of its meta
@@ -179,6 +187,12 @@ impl View {
         };
         admission::refuse(env, &claim, &reason);
         Err(reason)
+    }
+
+    /// Lets the next announcement follow this incarnation.
+    pub(crate) fn continue_incarnation(&mut self, last: u32) {
+        let me = &mut self.members[self.me];
+        me.incarnation = me.incarnation.max(last);
     }
 
     /// Declares that the local node has left. There is no update if it was never alive.
@@ -284,6 +298,11 @@ impl View {
         }
         if is_newer || has_moved {
             return AliveOutcome::Applied(self.set_alive(env, cx, slot, claim));
+        }
+
+        // It may have returned through a peer that has no record of its leave. No node pings a member that has left.
+        if member.state == State::Left {
+            return AliveOutcome::Outdated { known };
         }
 
         // Only false claims raise an incarnation this far, and the member may need several refutations to

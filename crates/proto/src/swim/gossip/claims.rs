@@ -1,0 +1,220 @@
+//! Applies claims about members, and passes their changes to the parts.
+
+use core::time::Duration;
+
+use super::{Gossip, Merged};
+use crate::swim::cx::Cx;
+use crate::swim::delegate::Claim;
+use crate::swim::detector::recovery::{AccusingPeer, notify_of_unknown_accuser};
+use crate::swim::finding::{Evidence, Finding};
+use crate::swim::identity::Address;
+use crate::swim::member::{Slot, State};
+use crate::swim::members::incarnation::INCARNATION_TRUSTED;
+use crate::swim::members::update::{AliveOutcome, Change, Unreachable, Update};
+use crate::swim::message::alive_claim;
+use crate::swim::reachability::inquiry::{Trigger, is_inquirer};
+use crate::swim::time::Instant;
+use crate::wire::swim::{Accusation, Alive};
+
+impl Gossip {
+    pub(super) fn receive_alive(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: &Address,
+        alive: &Alive<'_>,
+        pause: Option<Duration>,
+    ) {
+        if !self.env.config().allows(&from.host) {
+            self.env.stats.refused_claims += 1;
+            return;
+        }
+
+        let running = self.paused_peer(alive.node).and_then(|slot| self.pauses.until(slot));
+        self.apply_alive(cx, &alive_claim(self.env.config(), alive));
+        if let Some(duration) = pause {
+            // A further announcement does not extend a pause.
+            let remaining = running.map_or(duration, |until| until.since(self.env.now()));
+            self.receive_pause(cx, alive, duration.min(remaining));
+        }
+    }
+
+    pub(super) fn receive_suspect(&mut self, cx: &mut Cx<'_>, from: &Address, accusation: &Accusation<'_>) {
+        // Outdated suspicions are usual. But a peer follows a very high incarnation only in steps.
+        let own = self.view.local().incarnation;
+        let has_missed_refutation = accusation.incarnation < own && own > INCARNATION_TRUSTED;
+        self.apply_suspect(cx, accusation);
+        self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation });
+    }
+
+    pub(super) fn receive_dead(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: &Address,
+        accusation: &Accusation<'_>,
+        evidence: Evidence,
+    ) {
+        let own = self.view.local().incarnation;
+        let has_missed_refutation = accusation.incarnation < own;
+        self.apply_dead(cx, accusation, evidence);
+        self.announce_return(cx, own);
+        self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation });
+    }
+
+    /// Tells the members directly if this node has refuted a claim since it had the incarnation `before`.
+    pub(super) fn announce_return(&mut self, cx: &mut Cx<'_>, before: u32) {
+        if self.view.local().incarnation > before {
+            let refutations = self.recovery.announce_return(&self.env, &self.view);
+            self.send_all(cx, refutations);
+        }
+    }
+
+    fn answer_accusation(&mut self, cx: &mut Cx<'_>, accusation: &Accusation<'_>, peer: AccusingPeer<'_>) {
+        notify_of_unknown_accuser(&self.env, cx, &self.view, accusation, peer.addr);
+        if let Some(refutation) =
+            self.recovery.answer_accusation(&self.env, &self.view, accusation.node, peer)
+        {
+            self.send(cx, refutation);
+        }
+    }
+
+    pub(super) fn apply_alive(&mut self, cx: &mut Cx<'_>, claim: &Claim<'_>) -> Merged {
+        let before = self.view.members().get(claim.name).map(|member| member.state);
+        match self.view.apply_alive(&mut self.env, cx, claim) {
+            AliveOutcome::Ignored => {}
+            AliveOutcome::Applied(update) => {
+                self.spread(cx, update);
+                if before.is_none_or(State::is_gone) && self.detects_unreachable(cx) {
+                    self.recovery.schedule_introduction(&mut self.env);
+                }
+                if before == Some(State::Left) {
+                    let own_claim = self.recovery.answer_return(&self.env, &self.view, claim);
+                    self.send_all(cx, own_claim);
+                }
+            }
+            AliveOutcome::Unverified => self.dial_unverified(),
+            AliveOutcome::NeedsRoom(claim) => {
+                // At the limit, members that are gone are forgotten early.
+                self.forget_gone(Duration::ZERO);
+                if let Some(update) = self.view.add_member(&mut self.env, cx, &claim) {
+                    self.spread(cx, update);
+                }
+            }
+            AliveOutcome::Conflict { slot, claimant } => {
+                let needs_check = self.recovery.record_claimant(&self.env, &self.view, slot, claimant);
+                if needs_check {
+                    self.begin_check(cx, slot);
+                }
+            }
+            AliveOutcome::Outdated { known } => self.request_refutation(cx, claim, known),
+            AliveOutcome::Departed { last } => {
+                self.request_refutation(cx, claim, last);
+                return Merged::AwaitingRefutation;
+            }
+        }
+        Merged::Completely
+    }
+
+    pub(super) fn apply_suspect(&mut self, cx: &mut Cx<'_>, accusation: &Accusation<'_>) {
+        if self.paused_peer(accusation.node).is_some() {
+            return;
+        }
+        if let Some(update) = self.view.apply_suspect(&mut self.env, cx, accusation) {
+            self.spread(cx, update);
+        }
+    }
+
+    pub(super) fn apply_dead(&mut self, cx: &mut Cx<'_>, accusation: &Accusation<'_>, evidence: Evidence) {
+        if let Some(slot) = self.paused_peer(accusation.node)
+            && accusation.from != accusation.node
+            && accusation.incarnation >= self.view.members()[slot].incarnation
+            && self.pauses.hold_death(
+                slot,
+                Finding { evidence, reporter: self.view.members().share_name(accusation.from) },
+            )
+        {
+            return;
+        }
+        if let Some(update) = self.view.apply_dead(&mut self.env, cx, accusation, evidence) {
+            self.spread(cx, update);
+        }
+    }
+
+    pub(super) fn suspect_unreachable(&mut self, cx: &mut Cx<'_>, unreachable: Unreachable) {
+        if self.pauses.is_paused(unreachable.slot) {
+            return;
+        }
+        if let Some(update) = self.view.suspect_unreachable(&mut self.env, cx, unreachable) {
+            self.spread(cx, update);
+        }
+    }
+
+    pub(super) fn expire_suspicion(&mut self, cx: &mut Cx<'_>, slot: Slot, due: Instant) {
+        let last_answer = self.recovery.last_answer();
+        let Some(expiry) = self.view.expire_suspicion(&mut self.env, cx, slot, due, last_answer) else {
+            return;
+        };
+
+        self.spread(cx, expiry.update);
+        if let Some(accusation) = expiry.direct_accusation {
+            self.disseminator.withdraw(&self.view.members()[slot].name);
+            self.send(cx, accusation);
+        }
+    }
+
+    fn request_refutation(&mut self, cx: &mut Cx<'_>, claim: &Claim<'_>, known: u32) {
+        let accusation = self.recovery.request_refutation(&self.env, cx, claim, known);
+        self.send_all(cx, accusation);
+    }
+
+    /// Queues the broadcast of an update, and passes its change to the other parts.
+    pub(super) fn spread(&mut self, cx: &mut Cx<'_>, update: Update) {
+        let broadcast = self.with_own_pause(update.broadcast);
+        self.disseminator.enqueue(&mut self.env, &self.link, broadcast, None);
+        self.handle_change(cx, update.change);
+    }
+
+    pub(super) fn handle_change(&mut self, cx: &mut Cx<'_>, change: Change) {
+        if let Change::Alive(slot) | Change::Moved(slot) | Change::Gone(slot) = change
+            && slot != self.view.me()
+        {
+            self.pauses.remove(&mut self.env, slot);
+        }
+
+        match change {
+            Change::SuspectedLocally | Change::Confirmed => {}
+            Change::Alive(slot) => self.end_verdict(cx, slot),
+            Change::Moved(slot) => {
+                self.checks.forget_port(slot);
+                self.round_trips.forget(slot);
+                self.end_verdict(cx, slot);
+            }
+            Change::SuspectedByPeer(slot) => {
+                self.begin_check(cx, slot);
+                if self.detects_unreachable(cx) && is_inquirer(cx, &self.view, slot) {
+                    self.inquire(cx, slot, Trigger::Peer);
+                }
+            }
+            Change::Gone(slot) => {
+                self.recovery.schedule_invitation(&mut self.env, &self.view.members()[slot]);
+                self.end_verdict(cx, slot);
+            }
+            Change::Refuted => self.prober.change_health(self.env.config(), 1),
+        }
+    }
+
+    /// Forgets the members that have been gone for longer than `keep`, in all parts.
+    pub(super) fn forget_gone(&mut self, keep: Duration) {
+        for forgotten in self.view.forget_gone(self.env.now(), keep, self.prober.target()) {
+            // Without recipients, the broadcasts about forgotten members would accumulate.
+            self.disseminator.withdraw(&forgotten.member.name);
+            self.checks.forget_port(forgotten.slot);
+            self.round_trips.forget(forgotten.slot);
+        }
+    }
+
+    pub(super) fn dial_unverified(&mut self) {
+        while let Some(peer) = self.view.start_verification(&mut self.env) {
+            self.streams.dial_for_verification(&mut self.env, peer);
+        }
+    }
+}

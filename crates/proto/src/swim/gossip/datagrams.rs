@@ -1,0 +1,141 @@
+//! Receives and sends datagrams, and runs the rounds of gossip.
+
+use super::Gossip;
+use crate::swim::broadcast::Phase;
+use crate::swim::cx::Cx;
+use crate::swim::detector::timed_ping::read_ping;
+use crate::swim::dissemination::selective::SelectiveDatagram;
+use crate::swim::identity::{Address, Peer};
+use crate::swim::link::codecs::Encoding;
+use crate::swim::log::{Severity, Topic};
+use crate::swim::member::Member;
+use crate::swim::message::{Outgoing, Piggyback, read_evidence};
+use crate::swim::origin::Origin;
+use crate::swim::pauses::read_pause;
+use crate::swim::reachability::messages::{read_report, requests_observation};
+use crate::swim::timer::Readers;
+use crate::wire::error::Malformed;
+use crate::wire::msgpack::Reader;
+use crate::wire::swim::{Accusation, Ack, Alive, IndirectPing, Kind, Nack};
+
+impl Gossip {
+    pub(super) fn receive_datagram(&mut self, cx: &mut Cx<'_>, from: &Address, bytes: &mut [u8]) {
+        let received = bytes.len();
+        let Some(opened) = self.link.open(&mut self.env, from, bytes) else { return };
+        cx.origin = Origin::at(from);
+        self.responder.begin_datagram(&opened, received);
+
+        let max_inflated = self.env.config().limits.max_inflated_packet;
+        let mut unpacker = self.link.take_unpacker();
+        unpacker.for_each_message(opened.payload, max_inflated, &mut |message| {
+            let result = message.and_then(|(kind, body)| self.receive_message(cx, from, kind, body));
+            if let Err(error) = result {
+                self.env.stats.bad_messages += 1;
+                let text = format_args!("message refused: {error} from={from}");
+                self.env.log(Severity::Error, Topic::BadPacket, text);
+            }
+        });
+        self.link.restore_unpacker(unpacker);
+
+        self.send_acks(cx);
+    }
+
+    fn receive_message(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: &Address,
+        kind: Kind,
+        body: &[u8],
+    ) -> Result<(), Malformed> {
+        let reader = &mut Reader::new(body);
+        match kind {
+            Kind::Ping => {
+                let (ping, probe_time) = read_ping(body)?;
+                self.receive_ping(cx, from, &ping, probe_time);
+            }
+            Kind::IndirectPing => {
+                let request = IndirectPing::read(reader)?;
+                let is_observed = requests_observation(body) && self.observe(cx, &request);
+                if !is_observed {
+                    self.receive_indirect_ping(cx, from, &request);
+                }
+            }
+            Kind::Ack => self.receive_ack(cx, from, &Ack::read(reader)?),
+            Kind::Nack => match read_report(body) {
+                Some(verdict) => self.receive_report(cx, from, verdict),
+                None => self.receive_nack(cx, from, Nack::read(reader)?),
+            },
+            Kind::Alive => self.receive_alive(cx, from, &Alive::read(reader)?, read_pause(body)),
+            Kind::Suspect => self.receive_suspect(cx, from, &Accusation::read(reader)?),
+            Kind::Dead => self.receive_dead(cx, from, &Accusation::read(reader)?, read_evidence(body)),
+            Kind::User => cx.notify_message(from, body),
+            _ => return Err(Malformed::UnexpectedKind(kind)),
+        }
+        Ok(())
+    }
+
+    pub(super) fn send(&mut self, cx: &mut Cx<'_>, outgoing: Outgoing) {
+        let Outgoing { to, message, piggyback } = outgoing;
+        match piggyback {
+            Piggyback::Nothing => self.link.send(&mut self.env, &to, &message, Encoding::COMMON),
+            Piggyback::Broadcasts => {
+                let parts =
+                    self.disseminator.piggyback(&self.env, cx, &self.view, &self.link, &to, [&message[..]]);
+                self.link.send_parts(&mut self.env, &to, parts, Encoding::COMMON);
+            }
+            Piggyback::Accusation(accusation) => {
+                let encoding = self.common_encoding(&to);
+                self.link.send_all(&mut self.env, &to, &[&message, &accusation], encoding);
+            }
+        }
+    }
+
+    pub(super) fn send_all(&mut self, cx: &mut Cx<'_>, messages: impl IntoIterator<Item = Outgoing>) {
+        for outgoing in messages {
+            self.send(cx, outgoing);
+        }
+    }
+
+    fn send_acks(&mut self, cx: &mut Cx<'_>) {
+        let Some(acks) = self.responder.acks() else { return };
+        let parts = if acks.takes_broadcasts {
+            self.disseminator.piggyback(&self.env, cx, &self.view, &self.link, acks.to, acks.parts.iter())
+        } else {
+            acks.parts
+        };
+        self.link.send_parts(&mut self.env, acks.to, parts, Encoding::COMMON);
+    }
+
+    pub(super) fn run_gossip_round(&mut self, cx: &mut Cx<'_>, phase: Phase) {
+        let mut round = self.disseminator.begin_round(&self.env, cx, &self.view, phase);
+        while let Some(datagram) =
+            self.disseminator.next_datagram(&self.env, cx, &self.view, &self.link, &mut round)
+        {
+            self.link.send_parts(&mut self.env, &datagram.to, datagram.parts, datagram.encoding);
+        }
+        self.disseminator.end_round(&self.env, round);
+    }
+
+    pub(super) fn send_state_gossip(&mut self, cx: &Cx<'_>, readers: Readers) {
+        let reads = |member: &Member| match readers {
+            Readers::OfState => cx.delegate.reads_state(member),
+            Readers::OfParts => cx.delegate.reads_parts(member),
+        };
+        let is_reader = |slot, member: &Member| reads(member) && !self.verdicts.contains(slot);
+
+        let gossip = &mut self.state_gossip[readers as usize];
+        let datagrams = gossip.run_round(&mut self.env, &self.view, &self.link, is_reader);
+        self.send_selective(&datagrams);
+    }
+
+    pub(super) fn send_selective(&mut self, datagrams: &[SelectiveDatagram]) {
+        for datagram in datagrams {
+            self.link.send_parts(&mut self.env, &datagram.to, &datagram.parts, Encoding::COMMON);
+        }
+    }
+
+    pub(super) fn common_encoding(&self, to: &Peer) -> Encoding {
+        let members = self.view.members();
+        Encoding::common_for(members.find_peer(to).map(|slot| &members[slot]))
+    }
+}

@@ -1,0 +1,262 @@
+//! Probes, crash checks, and the answers to pings.
+
+use super::Gossip;
+use crate::swim::cx::Cx;
+use crate::swim::detector::ping::{PingOwner, Pings, StreamPing};
+use crate::swim::detector::probe::{ProbeEnd, RelayChoice};
+use crate::swim::detector::responder::admit_ping;
+use crate::swim::exchange::request::Purpose;
+use crate::swim::identity::{Address, Peer};
+use crate::swim::link::codecs::Encoding;
+use crate::swim::machine::StreamId;
+use crate::swim::member::Slot;
+use crate::swim::message::Piggyback;
+use crate::swim::reachability::inquiry::Trigger;
+use crate::swim::time::Instant;
+use crate::wire::swim::{Ack, IndirectPing, Kind, Nack, Ping};
+
+impl Gossip {
+    pub(super) fn handle_probe_tick(&mut self, cx: &mut Cx<'_>) {
+        // A peer would take the ping for a return. Its answer could call the next process back into the cluster.
+        if self.view.has_left() {
+            return;
+        }
+
+        for ping in self.checks.test_ports(&mut self.env, &self.view) {
+            self.dial_ping(ping);
+        }
+
+        let may_begin = self.prober.record_tick();
+        if may_begin {
+            self.begin_probe(cx);
+        } else {
+            let ping = self.prober.ping_again(&mut self.env, self.view.members());
+            self.send_all(cx, ping);
+        }
+    }
+
+    fn begin_probe(&mut self, cx: &mut Cx<'_>) {
+        let is_cycle_complete = self.prober.advance_cycle(self.view.members());
+        if is_cycle_complete {
+            self.forget_gone(self.env.config().gossip_to_the_dead);
+        }
+
+        let Some(ping) = self.prober.begin(&mut self.env, cx, &self.view, &self.round_trips) else { return };
+        let attachment = match self.prober.target() {
+            Some(target) if ping.piggyback == Piggyback::Broadcasts => {
+                cx.delegate.probe_attachment(&self.view.members()[target])
+            }
+            _ => None,
+        };
+        let Some(attachment) = attachment else { return self.send(cx, ping) };
+
+        let attachment = [&[Kind::User as u8], &attachment[..]].concat();
+        let messages = [&ping.message[..], &attachment];
+        let parts = self.disseminator.piggyback(&self.env, cx, &self.view, &self.link, &ping.to, messages);
+        self.link.send_parts(&mut self.env, &ping.to, parts, Encoding::COMMON);
+    }
+
+    pub(super) fn repeat_probe(&mut self, cx: &mut Cx<'_>) {
+        let Some(repeat) = self.prober.repeat(&mut self.env, self.view.members()) else { return };
+        self.send(cx, repeat.ping);
+        if repeat.is_inquiry_due {
+            self.inquire_into_probe_target(cx);
+        }
+    }
+
+    pub(super) fn dial_probe_target(&mut self) {
+        if let Some(ping) = self.prober.stream_ping(self.view.members()) {
+            let stream = self.dial_ping(ping);
+            self.prober.attach_stream(stream);
+        }
+    }
+
+    pub(super) fn ping_indirectly(&mut self, cx: &mut Cx<'_>, choice: RelayChoice) {
+        let requests = self.prober.ask_relays(&mut self.env, &self.view, choice);
+        self.send_all(cx, requests);
+    }
+
+    pub(super) fn finish_probe(&mut self, cx: &mut Cx<'_>, end: ProbeEnd) {
+        // The next probe may have the same target, so the suspicion must begin first.
+        if let Some(unreachable) = end.unreachable {
+            if end.is_host_silent {
+                self.end_pause(cx, unreachable.slot);
+            }
+            self.suspect_unreachable(cx, unreachable);
+        }
+        if let Some(stream) = end.stream {
+            self.streams.abort(&mut self.env, stream);
+        }
+        if end.is_next_due {
+            self.begin_probe(cx);
+        }
+    }
+
+    /// Checks a member that a peer cannot reach, if this node observes it.
+    pub(super) fn begin_check(&mut self, cx: &mut Cx<'_>, slot: Slot) {
+        let Some((seq, pings)) = self.checks.prepare(&mut self.env, &self.view, slot) else { return };
+        let stream = self.send_pings(cx, pings);
+        self.checks.begin(&mut self.env, &self.view.members()[slot], seq, stream);
+    }
+
+    fn end_check(&mut self, seq: u32) {
+        if let Some(stream) = self.checks.end_with_ack(&mut self.env, self.view.members(), seq) {
+            self.streams.abort(&mut self.env, stream);
+        }
+    }
+
+    pub(super) fn time_out_check(&mut self, cx: &mut Cx<'_>, seq: u32) {
+        let health = self.prober.health();
+        if let Some(unreachable) = self.checks.time_out(&mut self.env, self.view.members(), seq, health) {
+            self.suspect_unreachable(cx, unreachable);
+        }
+    }
+
+    fn dial_ping(&mut self, ping: StreamPing) -> StreamId {
+        self.streams.dial_ping(&mut self.env, ping.to, Purpose::Ping(ping.seq), ping.due)
+    }
+
+    /// Pings and dials a member. Returns the stream, if there is one.
+    pub(super) fn send_pings(&mut self, cx: &mut Cx<'_>, pings: Pings) -> Option<StreamId> {
+        self.send_all(cx, pings.datagrams);
+        pings.stream.map(|ping| self.dial_ping(ping))
+    }
+
+    /// The part that waits for the ping with this number. It receives the ack, the nack or the refusal.
+    fn owner_of(&self, seq: u32) -> Option<PingOwner> {
+        let observation = |(member, sent)| PingOwner::Observation { member, sent };
+
+        (self.prober.target_of(seq).map(PingOwner::Probe))
+            .or_else(|| self.checks.contains(seq).then_some(PingOwner::Check))
+            .or_else(|| self.inquiries.member_of(seq).map(PingOwner::Inquiry))
+            .or_else(|| self.observations.ping_of(seq).map(observation))
+            .or_else(|| self.pending.has_ping(seq).then_some(PingOwner::Command))
+            .or_else(|| self.responder.has_relay(seq).then_some(PingOwner::Relay))
+            .or_else(|| self.verdicts.member_of(seq).map(PingOwner::Verdict))
+    }
+
+    /// Handles a refused connection for a stream ping.
+    pub(super) fn handle_refused_ping(&mut self, cx: &mut Cx<'_>, seq: u32) {
+        match self.owner_of(seq) {
+            Some(PingOwner::Probe(target)) => {
+                self.ping_indirectly(cx, RelayChoice::Observers);
+                self.begin_check(cx, target);
+            }
+            Some(PingOwner::Inquiry(slot)) => self.inquiries.record_refusal(slot),
+            // The host of a paused member has power. The inquirer may have missed the pause, or its own refusal.
+            Some(PingOwner::Observation { member, .. }) if self.pauses.is_paused(member) => {
+                self.record_contact(cx, member, None);
+            }
+            Some(PingOwner::Check) => {
+                if let Some(unreachable) = self.checks.record_refusal(&mut self.env, self.view.members(), seq)
+                {
+                    self.suspect_unreachable(cx, unreachable);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn receive_ping(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: &Address,
+        ping: &Ping<'_>,
+        probe_time: Instant,
+    ) {
+        if !admit_ping(&mut self.env, from, ping) {
+            return;
+        }
+
+        self.env.follow_probe_time(probe_time);
+        self.view.restrict_codecs(cx.trusted_source(&ping.source).node, from, ping.codecs);
+        if let Some(sender) = self.responder.answer_ping(&mut self.env, cx, self.view.members(), from, ping) {
+            self.handle_named_ping(cx, from, sender);
+        }
+    }
+
+    pub(super) fn handle_named_ping(&mut self, cx: &mut Cx<'_>, from: &Address, sender: Peer) {
+        let accusation = self.recovery.handle_named_ping(&self.env, cx, &self.view, from, sender);
+        self.send_all(cx, accusation);
+    }
+
+    pub(super) fn receive_indirect_ping(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: &Address,
+        request: &IndirectPing<'_>,
+    ) {
+        let members = self.view.members();
+        let Some(relayed) = self.responder.begin_relay(&mut self.env, cx, members, from, request) else {
+            return;
+        };
+
+        self.send(cx, relayed.ping);
+        let Some(slot) = relayed.unreachable_member else { return };
+        self.begin_check(cx, slot);
+
+        let requester = self.view.members().get(request.source.node);
+        if requester.is_some_and(|requester| !cx.detects_unreachable(requester)) {
+            self.inquire(cx, slot, Trigger::Peer);
+        }
+    }
+
+    pub(super) fn receive_ack(&mut self, cx: &mut Cx<'_>, from: &Address, ack: &Ack<'_>) {
+        let Some(owner) = self.owner_of(ack.seq) else { return };
+        match owner {
+            PingOwner::Probe(target) => self.receive_probe_ack(cx, from, ack, target),
+            PingOwner::Check => {
+                self.record_answer(cx);
+                self.end_check(ack.seq);
+            }
+            PingOwner::Inquiry(slot) => self.inquiries.end(&mut self.env, slot),
+            PingOwner::Observation { member, sent } => {
+                self.record_contact(cx, member, Some(self.env.now().since(sent)));
+            }
+            PingOwner::Verdict(slot) => self.verdicts.record_ack(&mut self.env, slot),
+            PingOwner::Command => self.pending.end_ping(&mut self.env, ack.seq),
+            PingOwner::Relay => {
+                let relayed = self.responder.end_relay(&mut self.env, self.view.members(), ack.seq);
+                self.send_all(cx, relayed);
+            }
+        }
+    }
+
+    fn receive_probe_ack(&mut self, cx: &mut Cx<'_>, from: &Address, ack: &Ack<'_>, target: Slot) {
+        if !cx.may_claim_for(self.view.members()[target].name.as_bytes()) {
+            self.prober.record_relayed_ack(from);
+            return self.record_answer(cx);
+        }
+
+        self.view.learn_codecs(target, from, ack.codecs);
+        let end = self.prober.end_with_ack(&mut self.env, cx, self.view.members(), ack);
+        if let Some(seq) = self.checks.seq_of(&self.view.members()[target]) {
+            self.end_check(seq);
+        }
+        self.record_contact(cx, target, end.round_trip);
+        self.verdicts.record_ack(&mut self.env, target);
+        self.record_answer(cx);
+        self.finish_probe(cx, end);
+    }
+
+    pub(super) fn receive_nack(&mut self, cx: &mut Cx<'_>, from: &Address, nack: Nack) {
+        match self.owner_of(nack.seq) {
+            Some(PingOwner::Probe(_)) => {
+                self.prober.record_nack(from);
+                self.record_answer(cx);
+            }
+            Some(PingOwner::Inquiry(slot)) => {
+                if let Some(confirmed) = self.inquiries.record_nack(&mut self.env, &self.verdicts, slot, from)
+                {
+                    self.declare_unreachable(cx, confirmed);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn record_answer(&mut self, cx: &mut Cx<'_>) {
+        let accusations = self.recovery.record_answer(&self.env, &self.view);
+        self.send_all(cx, accusations);
+    }
+}

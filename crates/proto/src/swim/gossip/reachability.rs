@@ -1,0 +1,118 @@
+//! Inquiries into silent members, and the verdicts on them.
+
+use core::time::Duration;
+
+use super::Gossip;
+use crate::swim::cx::Cx;
+use crate::swim::finding::Evidence;
+use crate::swim::identity::Address;
+use crate::swim::member::{Member, Slot};
+use crate::swim::message::Verdict;
+use crate::swim::reachability::inquiry::{Confirmed, Progress, Subject, Trigger};
+use crate::swim::reachability::messages::encode_report;
+use crate::swim::reachability::observation;
+use crate::wire::swim::{Accusation, IndirectPing};
+
+impl Gossip {
+    pub(super) fn detects_unreachable(&self, cx: &Cx<'_>) -> bool {
+        cx.detects_unreachable(self.view.local())
+    }
+
+    pub(super) fn inquire_into_probe_target(&mut self, cx: &mut Cx<'_>) {
+        if let Some(target) = self.prober.take_inquiry() {
+            self.inquire(cx, target, Trigger::Probe);
+        }
+    }
+
+    pub(super) fn inquire(&mut self, cx: &mut Cx<'_>, slot: Slot, trigger: Trigger) {
+        if !self.detects_unreachable(cx) || self.verdicts.contains(slot) {
+            return;
+        }
+
+        let subject = Subject { slot, trigger, ack_wait: self.round_trips.ack_wait(self.env.config(), slot) };
+        let pings = self.inquiries.begin(&mut self.env, cx, &self.view, subject);
+        self.send_pings(cx, pings);
+    }
+
+    pub(super) fn advance_inquiry(&mut self, cx: &mut Cx<'_>, slot: Slot) {
+        match self.inquiries.time_out(&mut self.env, self.view.members(), &self.verdicts, slot) {
+            Some(Progress::Pings(pings)) => {
+                self.send_pings(cx, pings);
+            }
+            Some(Progress::Confirmed(confirmed)) => self.declare_unreachable(cx, confirmed),
+            None => {}
+        }
+    }
+
+    /// Observes a member for the inquiry of a peer. Returns false if this node is not one of its observers.
+    pub(super) fn observe(&mut self, cx: &mut Cx<'_>, request: &IndirectPing<'_>) -> bool {
+        let Some(request) = observation::Request::new(self.env.config(), cx, &self.view, request) else {
+            return false;
+        };
+
+        let round_trip = self.round_trips.get(request.target);
+        let pings = self.observations.request(&mut self.env, self.view.members(), request, round_trip);
+        self.send_pings(cx, pings);
+        true
+    }
+
+    /// Records that a member has sent an ack, or that its host has accepted a connection.
+    pub(super) fn record_contact(&mut self, cx: &mut Cx<'_>, slot: Slot, round_trip: Option<Duration>) {
+        if let Some(time) = round_trip {
+            self.round_trips.record(self.env.config(), slot, time);
+        }
+
+        self.inquiries.end(&mut self.env, slot);
+        let acks = self.observations.end_with_answer(&mut self.env, slot);
+        self.send_all(cx, acks);
+    }
+
+    pub(super) fn declare_unreachable(&mut self, cx: &mut Cx<'_>, confirmed: Confirmed) {
+        let member = self.view.members()[confirmed.slot].clone();
+        let me = self.view.local().name.clone();
+        let accusation =
+            Accusation { incarnation: member.incarnation, node: member.name.as_bytes(), from: me.as_bytes() };
+        self.apply_verdict(cx, Verdict::new(&accusation, confirmed.evidence));
+    }
+
+    pub(super) fn receive_report(&mut self, cx: &mut Cx<'_>, from: &Address, verdict: Verdict<'_>) {
+        if verdict.node == self.env.config().name.as_bytes() {
+            self.receive_suspect(cx, from, &verdict.accusation());
+        } else if self.detects_unreachable(cx) {
+            self.apply_verdict(cx, verdict);
+        }
+    }
+
+    fn apply_verdict(&mut self, cx: &mut Cx<'_>, verdict: Verdict<'_>) {
+        // A host that refuses connections has power.
+        if verdict.evidence == Evidence::Refusal as u8 && self.paused_peer(verdict.node).is_some() {
+            return;
+        }
+
+        let Some(slot) = self.verdicts.apply(&mut self.env, cx, &self.view, &verdict) else { return };
+        self.inquiries.end(&mut self.env, slot);
+
+        let subject = self.view.members()[slot].name.clone();
+        self.reports.push(&mut self.env, &self.link, Some(subject), &encode_report(verdict));
+
+        for other in self.inquiries.begin_sweep(&self.env, &self.view, &self.verdicts) {
+            self.inquire(cx, other, Trigger::Sweep);
+        }
+        self.end_pause(cx, slot);
+    }
+
+    /// Ends all work on the reachability of a member that has a new incarnation, or is gone.
+    pub(super) fn end_verdict(&mut self, cx: &mut Cx<'_>, slot: Slot) {
+        self.inquiries.end(&mut self.env, slot);
+        self.observations.cancel(&mut self.env, slot);
+        self.verdicts.end(&mut self.env, cx, &self.view, slot);
+        self.reports.withdraw(&self.view.members()[slot].name);
+    }
+
+    pub(super) fn send_reports(&mut self, cx: &Cx<'_>) {
+        let is_reader =
+            |slot, member: &Member| cx.detects_unreachable(member) && !self.verdicts.contains(slot);
+        let datagrams = self.reports.run_round(&mut self.env, &self.view, &self.link, is_reader);
+        self.send_selective(&datagrams);
+    }
+}
