@@ -190,6 +190,8 @@ pub static GROUPS: &[Group] = &[
             .flag("rpc-addr", "ADDRESS", "Listen for commands on this address: HOST:PORT, or unix:PATH for a \
                 socket that only the agent's own user can use."),
         agent("rpc_auth", Type::Text, "token that clients must present").verbatim().secret().for_commands(),
+        agent("disable_remote_maintenance", Type::Boolean, "reject [drains and restarts](security.md#remote-maintenance) that other members request")
+            .reloads().switch("disable-remote-maintenance", "Reject the drains and restarts that other members request."),
     ] },
     Group { title: "Storage", rows: &[
         node("data_dir", Text("path", |c, path| assign(&mut c.data_dir, Some(path.into()))),

@@ -33,7 +33,11 @@ pub enum AdvertiseError {
 
 /// Chooses the address to advertise. `ip` and `port` are the configured values. `bound` is the requested address with
 /// the port that was bound. `interfaces` is called only if `ip` is `None` and `bound` is a wildcard address.
-pub(crate) fn choose(
+///
+/// # Errors
+/// The interfaces cannot be listed, or have no private address.
+#[doc(hidden)]
+pub fn choose(
     ip: Option<IpAddr>,
     port: Option<u16>,
     bound: SocketAddr,

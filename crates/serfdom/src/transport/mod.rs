@@ -26,6 +26,8 @@ pub use self::memory::Memory;
 pub use self::quic::{Quic, QuicStats};
 #[cfg(feature = "tls")]
 pub use self::tls::Tls;
+#[doc(hidden)]
+pub use self::udp_tcp::KeptUdpTcp;
 pub use self::udp_tcp::UdpTcp;
 
 /// Carries datagrams and connections between nodes. All nodes of a cluster must use the same transport.

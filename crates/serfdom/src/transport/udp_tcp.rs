@@ -7,13 +7,14 @@ mod renewal;
 
 use std::future::ready;
 use std::io::{self, ErrorKind};
-use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 
 use serfdom_proto::swim::{Address, Name};
 use socket2::{Domain, Socket, Type};
 
 use super::{BindError, Sockets, Transport};
+use crate::mutex::Mutex;
 use crate::net::{Connecting, Dialer, socket_addr};
 use crate::runtime::Runtime;
 
@@ -43,18 +44,70 @@ impl Transport for UdpTcp {
     /// Binds TCP first, then UDP on the same port. A wildcard address listens on both IPv4 and IPv6 if the
     /// system supports that. With port 0, up to ten ports are tried.
     fn bind(&self, addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindError> {
-        let attempts = if addr.port() == 0 { ATTEMPTS } else { 1 };
-        (1..attempts).find_map(|_| bind(addr, runtime).ok()).map_or_else(|| bind(addr, runtime), Ok)
+        register(open_pair(addr)?, addr, runtime, |_| {})
     }
 }
 
-fn bind(addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindError> {
+/// Like [`UdpTcp`], but it keeps a copy of its sockets, which another process can take over.
+#[doc(hidden)]
+#[derive(derive_more::Debug, Clone, Default)]
+#[debug("KeptUdpTcp")]
+pub struct KeptUdpTcp(Arc<Mutex<Option<Pair>>>);
+
+type Pair = (TcpListener, UdpSocket);
+
+impl KeptUdpTcp {
+    /// Uses these sockets of an earlier process instead of binding.
+    pub fn inherit(&self, tcp: TcpListener, udp: UdpSocket) {
+        *self.0.lock() = Some((tcp, udp));
+    }
+
+    /// Takes the copies. Until they are dropped, the port stays open.
+    pub fn take(&self) -> Option<(TcpListener, UdpSocket)> {
+        self.0.lock().take()
+    }
+}
+
+impl Transport for KeptUdpTcp {
+    fn bind(&self, addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindError> {
+        let (tcp, udp) = self.take().map_or_else(|| open_pair(addr), Ok)?;
+        let tcp_copy = tcp.try_clone().map_err(|source| BindError::Tcp { addr, source })?;
+        let udp_copy = udp.try_clone().map_err(|source| BindError::Udp { addr, source })?;
+
+        let kept = self.0.clone();
+        let sockets = register((tcp, udp), addr, runtime, move |renewed| {
+            // An old socket that stays open would still receive datagrams.
+            let mut kept = kept.lock();
+            *kept = kept.take().map(|(tcp, _)| tcp).zip(renewed.try_clone().ok());
+        })?;
+        self.inherit(tcp_copy, udp_copy);
+        Ok(sockets)
+    }
+}
+
+fn open_pair(addr: SocketAddr) -> Result<Pair, BindError> {
+    let attempt = || {
+        let tcp_error = |source| BindError::Tcp { addr, source };
+        let tcp: TcpListener = open(addr, Type::STREAM).map_err(tcp_error)?.into();
+        let port = tcp.local_addr().map_err(tcp_error)?.port();
+        Ok((tcp, bind_udp(SocketAddr::new(addr.ip(), port))?))
+    };
+    let attempts = if addr.port() == 0 { ATTEMPTS } else { 1 };
+    (1..attempts).find_map(|_| attempt().ok()).map_or_else(attempt, Ok)
+}
+
+/// `on_renewal` receives each socket that replaces the one for UDP.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+fn register(
+    (tcp, udp): Pair,
+    addr: SocketAddr,
+    runtime: &Arc<dyn Runtime>,
+    on_renewal: impl Fn(&UdpSocket) + Send + 'static,
+) -> Result<Sockets, BindError> {
     let tcp_error = |source| BindError::Tcp { addr, source };
-    let tcp: std::net::TcpListener = open(addr, Type::STREAM).map_err(tcp_error)?.into();
     let local = SocketAddr::new(addr.ip(), tcp.local_addr().map_err(tcp_error)?.port());
-    let udp = bind_udp(local)?;
     #[cfg(target_os = "linux")]
-    let datagrams = renewal::RenewedUdp::boxed(udp, runtime);
+    let datagrams = renewal::RenewedUdp::boxed(udp, runtime, Box::new(on_renewal));
     #[cfg(not(target_os = "linux"))]
     let datagrams = runtime.udp(udp);
     Ok(Sockets {

@@ -242,8 +242,28 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     pub async fn shutdown(&self) {
         // The node logs a failure.
         let _ = self.hand_over().await;
-        self.inner.driver.shutdown().await;
+        self.stop().await;
+    }
 
+    /// Announces that this node will not answer for at most this time. [`Serf::suspend`] must follow.
+    ///
+    /// # Errors
+    /// The node has shut down.
+    #[doc(hidden)]
+    pub async fn pause(&self, duration: Duration) -> Result<(), Error> {
+        self.execute(|id| Command::Pause { id, duration }).await?;
+        Ok(())
+    }
+
+    /// Stops the node without a hand-over. Returns the resumption for the configuration of its successor.
+    #[doc(hidden)]
+    pub async fn suspend(&self) -> Vec<u8> {
+        self.stop().await;
+        self.read(Node::resumption)
+    }
+
+    async fn stop(&self) {
+        self.inner.driver.shutdown().await;
         for flush in &self.inner.flushes {
             flush.wait(&**self.inner.endpoint.runtime()).await;
         }

@@ -9,6 +9,8 @@ use crate::store::state::dropped;
 
 /// The label of a state file that the node has not written.
 pub(super) const CHANGED: &str = "changed";
+/// The label of an agent's log of services that does not continue its `services.json`.
+const OUTDATED: &str = "outdated";
 /// Most files that are reported. More would not help a reader.
 const FILES_MAX: usize = 16;
 
@@ -79,6 +81,26 @@ fn describe(name: &str) -> Option<&'static str> {
         CHANGED => {
             Some("was kept aside because another program has changed it: delete it if you do not need it")
         }
+        OUTDATED => Some(
+            "has changes that another release has not read: register what is missing, then delete the file",
+        ),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_that_may_have_lost_content_are_reported() {
+        for (name, is_reported) in [
+            ("state.log.damaged-1", true),
+            ("services.log.outdated-2", true),
+            ("services.log", false),
+            ("services.log.outdated-notes", false),
+        ] {
+            assert_eq!(describe(name).is_some(), is_reported, "{name}");
+        }
     }
 }

@@ -32,12 +32,19 @@ pub(super) struct RenewedUdp {
     /// The replaced socket, until all its received datagrams are read.
     previous: Option<UdpSocket>,
     renew_after: Instant,
+    on_renewal: OnRenewal,
 }
+
+type OnRenewal = Box<dyn Fn(&UdpSocket) + Send>;
 
 impl RenewedUdp {
     /// Takes over a bound socket, which is in non-blocking mode.
-    pub(super) fn boxed(socket: UdpSocket, runtime: &Arc<dyn Runtime>) -> io::Result<Box<dyn Datagrams>> {
-        Ok(Box::new(Self::new(socket, runtime)?))
+    pub(super) fn boxed(
+        socket: UdpSocket,
+        runtime: &Arc<dyn Runtime>,
+        on_renewal: OnRenewal,
+    ) -> io::Result<Box<dyn Datagrams>> {
+        Ok(Box::new(Self { on_renewal, ..Self::new(socket, runtime)? }))
     }
 
     fn new(socket: UdpSocket, runtime: &Arc<dyn Runtime>) -> io::Result<Self> {
@@ -48,6 +55,7 @@ impl RenewedUdp {
             socket,
             previous: None,
             renew_after: Instant::now(),
+            on_renewal: Box::new(|_| {}),
         })
     }
 
@@ -56,6 +64,7 @@ impl RenewedUdp {
         self.renew_after = Instant::now() + INTERVAL_MIN;
         let socket = bind_beside(&self.socket, self.local)?;
         self.registered = self.runtime.udp(socket.try_clone()?)?;
+        (self.on_renewal)(&socket);
         self.previous = Some(std::mem::replace(&mut self.socket, socket));
         Ok(())
     }
