@@ -68,6 +68,8 @@ pub mod command_line {
     //! What the program `serf` shares with the agent. Other programs have no use for it.
 
     pub use crate::core::data_dir::check_data_dir;
+    pub use crate::process::run_program;
+    pub use crate::process::successor::restart_report;
     pub use crate::support::json::{to_string_line, to_string_pretty};
     pub use crate::support::platform::{SignalKind, listen_for};
     pub use crate::support::text::nearest;

@@ -1,6 +1,7 @@
 //! A running agent: it owns the node, the core, the tasks and the servers, and it starts and stops them in order.
 
 pub(crate) mod error;
+pub(crate) mod restart;
 pub(crate) mod starting;
 mod transport;
 
@@ -17,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use self::error::{LeaveError, ReloadError, StartError};
+use self::restart::{Copies, Inheritance};
 use crate::api::dns::DnsServer;
 use crate::api::http::HttpServer;
 use crate::api::rpc::RpcServer;
@@ -26,6 +28,7 @@ use crate::core::Core;
 use crate::core::join::join;
 use crate::core::local::error::TagsError;
 use crate::core::local::task::LocalTask;
+use crate::history::History;
 use crate::seeds::JoinList;
 use crate::tasks::event_handlers::Handlers;
 use crate::tasks::join::{follow_addresses, retry_join};
@@ -75,6 +78,8 @@ pub struct Agent {
     core: Arc<Core>,
     servers: Servers,
     tasks: Tasks,
+    history: History,
+    copies: Copies,
     stop_reason: Option<StopReason>,
 }
 
@@ -148,7 +153,7 @@ impl Agent {
     /// An address cannot be bound, a file cannot be used, or no address of `start_join` answers. The addresses are
     /// free afterwards.
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        let starting = starting::Starting::bind(config, None).await?;
+        let starting = starting::Starting::bind(config, None, Inheritance::default()).await?;
         starting.wait_for_checks().await;
         let mut agent = starting.run(|_| Ok(())).await?;
 
@@ -318,6 +323,7 @@ impl Agent {
         let tasks = &mut self.tasks;
         let announced = self.core.local().reload(&plan);
 
+        self.core.set_remote_maintenance_disabled(plan.disable_remote_maintenance);
         self.core.set_event_handlers(plan.event_handlers.clone());
         tasks.handlers.replace(plan.event_handlers);
 
@@ -340,6 +346,8 @@ impl Agent {
 
     /// Like [`Self::shutdown`], but waits for running event handlers until `end_of_wait` completes.
     pub(crate) async fn shutdown_with_scripts(mut self, end_of_wait: impl Future<Output = ()>) {
+        // The ports must close with the node and the servers.
+        self.copies = Copies::default();
         self.stop_tasks().await;
         // It has logged its error.
         let _ = self.core.hand_over().await;
@@ -352,7 +360,7 @@ impl Agent {
         self.node.serf.shutdown().await;
 
         let Servers { rpc, http, consul, dns } = self.servers;
-        let Tasks { templates, handlers, collectors, discovery, .. } = self.tasks;
+        let Tasks { mut templates, handlers, collectors, discovery, .. } = self.tasks;
         join_all(http.iter().chain(&consul).map(HttpServer::finish)).await;
 
         let scripts = async {
@@ -363,7 +371,7 @@ impl Agent {
                 () = handlers.wait_for_scripts() => {}
             }
         };
-        tokio::join!(scripts, templates.finish());
+        tokio::join!(scripts, templates.finish(), self.history.flush());
         collectors.finish().await;
 
         // These are last, because event handlers may still use them.

@@ -15,13 +15,14 @@ use std::time::Duration;
 
 use serfdom::proto::swim::suspicion;
 use serfdom::transport::advertise;
-use serfdom::{MetricsObserver, Serf};
+use serfdom::{Key, MetricsObserver, Serf};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::error::StartError;
+use super::restart::{Copies, Inheritance};
 use super::transport::BoundTransport;
 use super::{Agent, Servers, ShutdownOnDrop, Tasks};
 use crate::api::consul;
@@ -40,7 +41,7 @@ use crate::seeds::JoinList;
 use crate::support::hints::advertise_warning;
 use crate::support::logging::Log;
 use crate::support::platform::open_files;
-use crate::tasks::event_handlers::Handlers;
+use crate::tasks::event_handlers::{HandledValues, Handlers};
 use crate::tasks::mdns::Discovery;
 use crate::tasks::templates::TemplateRunner;
 use crate::telemetry::{self, Collectors, Telemetry};
@@ -61,6 +62,17 @@ pub(crate) struct Starting {
     telemetry: Telemetry,
     collectors: Collectors,
     history: History,
+    copies: Copies,
+    inherited: Inherited,
+}
+
+/// The parts of an [`Inheritance`] that the node and the tasks start with.
+#[derive(Default)]
+struct Inherited {
+    resumption: Option<Arc<[u8]>>,
+    keys: Option<Vec<Key>>,
+    handled_values: HandledValues,
+    failure: Option<String>,
 }
 
 /// The configuration and the sockets that the banner reports.
@@ -74,7 +86,26 @@ pub(crate) struct Bound {
 
 impl Starting {
     /// Prepares the files, binds all addresses and starts the checks. `log` is the log that clients can watch.
-    pub(crate) async fn bind(mut config: Config, log: Option<Log>) -> Result<Self, StartError> {
+    pub(crate) async fn bind(
+        mut config: Config,
+        log: Option<Log>,
+        inheritance: Inheritance,
+    ) -> Result<Self, StartError> {
+        let mut inherited = Inherited { failure: inheritance.failure, ..Inherited::default() };
+        let (mut local, mut history) = (None, None);
+        if let Some(handover) = inheritance.handover {
+            inherited.resumption = Some(handover.resumption[..].into());
+            inherited.keys = handover.keys(&config);
+            inherited.handled_values = handover.handled_values;
+            (local, history) = (Some(handover.local), Some(handover.history));
+        }
+
+        let mut copies = Copies::of(inheritance.sockets, &config);
+        if let Some(transport) = copies.transport() {
+            config.node.transport = Arc::new(transport);
+        }
+        let kept = &mut copies.servers;
+
         prepare_files(&config)?;
         let tags = RestoredTags::read(&config)
             .map_err(|NoRoomForDrain { path, source }| StartError::Drain { path, source })?;
@@ -83,34 +114,51 @@ impl Starting {
 
         // If several addresses are taken, the error names the gossip port, as in HashiCorp's agent.
         let gossip = BoundTransport::of(&config.node)?;
-        let rpc = BoundListener::bind(&config.rpc_addr)?;
+        let rpc = BoundListener::bind(&config.rpc_addr, kept)?;
         if let Some(address) = rpc.tcp_address() {
             config.rpc_addr = RpcAddress::Tcp(address);
         }
         let mut http = None;
         if let Some(address) = &mut config.http_addr {
-            let listener = http.insert(http::BoundListener::bind(*address).await?);
+            let listener = http.insert(http::BoundListener::bind(*address, kept).await?);
             *address = listener.address();
         }
         let mut consul = None;
         if let Some(address) = &mut config.consul_addr {
-            *address = consul.insert(consul::bind(*address).await?).address();
+            *address = consul.insert(consul::bind(*address, kept).await?).address();
         }
         let mut dns = None;
         if let Some(address) = &mut config.dns_addr {
-            let sockets = dns.insert(dns::BoundSockets::bind(*address, &config.settings.dns_domain).await?);
+            let sockets =
+                dns.insert(dns::BoundSockets::bind(*address, &config.settings.dns_domain, kept).await?);
             *address = sockets.address();
         }
 
         let (telemetry, collectors) =
             telemetry::start(&config.settings.statsd_addr, &config.settings.statsite_addr);
-        let history = History::new(config.node.serf.gossip.name.clone());
-        let local = tags.start_checks(&config, telemetry.clone(), history.clone()).map_err(|error| {
-            StartError::Services { path: error.path().to_owned(), reason: error.to_string() }
-        })?;
+        let history =
+            History::open(config.node.serf.gossip.name.clone(), config.node.data_dir.as_deref(), history);
+        let local =
+            tags.start_checks(&config, local, telemetry.clone(), history.clone()).map_err(|error| {
+                StartError::Services { path: error.path().to_owned(), reason: error.to_string() }
+            })?;
 
         let bound = Bound { config, gossip: gossip.address(), rpc };
-        Ok(Self { bound, gossip, http, consul, dns, log, local, participant, telemetry, collectors, history })
+        Ok(Self {
+            bound,
+            gossip,
+            http,
+            consul,
+            dns,
+            log,
+            local,
+            participant,
+            telemetry,
+            collectors,
+            history,
+            copies,
+            inherited,
+        })
     }
 
     pub(crate) fn bound(&self) -> &Bound {
@@ -156,6 +204,8 @@ impl Starting {
             telemetry,
             collectors,
             history,
+            copies,
+            inherited,
         } = self;
         let config = &bound.config;
         check_open_files(config);
@@ -165,6 +215,14 @@ impl Starting {
         node_config.transitions = Some(history.observer());
         node_config.transport = Arc::new(gossip);
         node_config.serf.tags = local.first_tags();
+        let pairs = local.first_member_state().into_iter();
+        node_config.serf.first_member_state =
+            Some(pairs.filter_map(|(part, key, value)| Some((part, key, value?))).collect());
+        node_config.serf.resumption = inherited.resumption;
+        if let Some(keys) = inherited.keys {
+            node_config.serf.gossip.keys = keys;
+        }
+        node_config.serf.agent_version = env!("CARGO_PKG_VERSION").into();
         // Health must change on a full disk too, and must not return from the last run.
         node_config.serf.store_member_state = false;
         node_config.survives_bad_disk = true;
@@ -175,6 +233,9 @@ impl Starting {
         let requests = serf.incoming_requests();
         let local = local.attach(&serf).await;
         tokio::spawn(history.clone().follow_services(serf.clone()));
+        if serf.has_locked_data_dir() {
+            tokio::spawn(history.clone().persist());
+        }
         warn_of_advertised_address(config, &serf);
 
         let retry_addresses = watch::Sender::new(JoinList::new(&config.settings.retry_join));
@@ -182,11 +243,12 @@ impl Starting {
         let parts = Parts {
             serf: serf.clone(),
             telemetry: telemetry.clone(),
-            history,
+            history: history.clone(),
             log,
             local: local.node().clone(),
             participant,
             retry_join,
+            restart_failure: inherited.failure,
         };
         let core = Arc::new(Core::new(config, parts));
 
@@ -210,7 +272,8 @@ impl Starting {
 
         tokio::spawn(peers::serve(core.clone(), requests));
 
-        let handlers = Handlers::start(&core, events, config.event_handlers.clone());
+        let handlers =
+            Handlers::start(&core, events, config.event_handlers.clone(), inherited.handled_values);
         let mut templates = TemplateRunner::new(&serf, &telemetry, core.catalog());
         templates.replace(config.templates.clone(), core.local().first_results());
 
@@ -224,7 +287,7 @@ impl Starting {
             unreached: JoinSet::new(),
             retry_addresses,
         };
-        Ok(Agent { config, node, core, servers, tasks, stop_reason: None })
+        Ok(Agent { config, node, core, servers, tasks, history, copies, stop_reason: None })
     }
 }
 

@@ -2,13 +2,14 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serfdom_client::remote::wire::UNKNOWN_CALL;
 
 use crate::support::text::{logged_name, printable};
 
 /// Why a call cannot be decoded. The text is the message for the caller.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InvalidCall {
-    #[error("this agent does not have the call '{}'; upgrade it", logged_name(.0.as_bytes()))]
+    #[error("{} '{}'; upgrade it", UNKNOWN_CALL, logged_name(.0.as_bytes()))]
     Unknown(String),
     #[error("invalid request: {}", printable(&.0.to_string()))]
     Body(serde_json::Error),

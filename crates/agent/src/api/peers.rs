@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serfdom::{Events, Request};
+use serfdom_client::remote::maintenance::MaintenanceError;
 use serfdom_client::remote::queries::Watch;
-use serfdom_client::remote::wire::{PROGRESS_WAIT, WatchRequest, name};
+use serfdom_client::remote::wire::{MemberDrain, PROGRESS_WAIT, RestartRequest, WatchRequest, name};
 use tokio::time::timeout_at;
 
 use super::call::{InvalidCall, decode, encode};
@@ -21,6 +22,10 @@ enum PeerCall {
     /// Locks the keys for such a rotation.
     BeginRotation(BTreeSet<String>),
     ApplyOrder(Order),
+
+    AgentStatus,
+    Restart(RestartRequest),
+    Drain(MemberDrain),
 
     /// Keeps the result of the caller's next query.
     WatchQuery(WatchRequest),
@@ -49,6 +54,10 @@ impl PeerCall {
             participant::CHECK => Self::CheckKeys(decode(body)?),
             participant::BEGIN => Self::BeginRotation(decode(body)?),
             participant::APPLY => Self::ApplyOrder(decode(body)?),
+
+            name::MAINTENANCE_STATUS => Self::AgentStatus,
+            name::MAINTENANCE_RESTART => Self::Restart(decode(body)?),
+            name::MAINTENANCE_DRAIN => Self::Drain(decode(body)?),
 
             name::QUERIES_WATCH => Self::WatchQuery(decode(body)?),
             name::QUERIES_PROGRESS => Self::QueryProgress(decode(body)?),
@@ -89,16 +98,21 @@ async fn execute(core: &Core, request: &Request) -> Result<Vec<u8>, PeerCallFail
             encode(&())
         }
 
+        // Their errors are part of the result, because a rejection has only a text.
+        PeerCall::AgentStatus => encode(&Ok::<_, MaintenanceError>(core.agent_status())),
+        PeerCall::Restart(restart) => encode(&core.restart_for_peer(&request.from, &restart).await),
+        PeerCall::Drain(drain) => encode(&core.drain_for_peer(&request.from, &drain).await),
+
         PeerCall::WatchQuery(query) => {
             let id = core.query_results().watch(&request.from, &query.name, &query.payload);
-            encode(&Watch::new(id, core.availability().current()))
+            encode(&Watch::new(id, core.availability().current().with_run_id(core.run_id())))
         }
         PeerCall::QueryProgress(id) => {
             encode(&core.query_results().progress(&request.from, id, PROGRESS_WAIT).await)
         }
         PeerCall::TestAvailability => {
             let tested = timeout_at(request.deadline.into(), core.availability().test()).await;
-            encode(&tested.map_err(|_| PeerCallFailure::SlowChecks)?)
+            encode(&tested.map_err(|_| PeerCallFailure::SlowChecks)?.with_run_id(core.run_id()))
         }
     })
 }

@@ -7,12 +7,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::connection_limit::{Admission, ConnectionLimit, Limits, Slot};
+use crate::support::kept_sockets::{self, KeptSockets};
 use crate::support::logging::log_limiter::LogLimiter;
 
 /// Pause after a socket has failed, for example because the process has no file descriptors left.
@@ -42,6 +44,21 @@ impl Listener for TcpListener {
         let (stream, from) = Self::accept(self).await?;
         Ok(Accepted { stream, from })
     }
+}
+
+/// Binds the address of a server, unless the previous process has passed on its listener.
+pub(super) async fn listen(
+    server: &str,
+    address: SocketAddr,
+    kept: &mut KeptSockets,
+) -> io::Result<TcpListener> {
+    let name = kept_sockets::name(server, address);
+    let listener = match kept.take(&name) {
+        Some(socket) => TcpListener::from_std(socket.into())?,
+        None => TcpListener::bind(address).await?,
+    };
+    kept.keep(name, || SockRef::from(&listener).try_clone())?;
+    Ok(listener)
 }
 
 /// What a server does with its connections.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Check, Test, without_password};
 use crate::model::service::CheckStatus;
-use crate::model::service::announcement::ERROR_MAX;
+use crate::model::service::announcement::{DRAIN_REASON_MAX, ERROR_MAX};
 use crate::model::service::details::CheckDetails;
 use crate::support::text::printable;
 
@@ -81,14 +81,23 @@ impl ServiceCheck {
 
 /// A text as all members see it: one short line, without passwords in URLs.
 pub(crate) fn public_line(text: &str) -> String {
+    public_line_within(text, ERROR_MAX)
+}
+
+/// Like [`public_line`], for the reason of a drain, which may be longer.
+pub(crate) fn public_reason(text: &str) -> String {
+    public_line_within(text, DRAIN_REASON_MAX)
+}
+
+fn public_line_within(text: &str, max: usize) -> String {
     let mut line = String::new();
     for word in text.split_whitespace() {
-        if line.len() >= ERROR_MAX {
+        if line.len() >= max {
             break;
         }
         let word = if word.contains(':') { without_password(word) } else { word.to_owned() };
-        line += &printable(&word[..word.floor_char_boundary(ERROR_MAX)]);
+        line += &printable(&word[..word.floor_char_boundary(max)]);
         line.push(' ');
     }
-    line[..line.floor_char_boundary(ERROR_MAX)].trim_end().to_owned()
+    line[..line.floor_char_boundary(max)].trim_end().to_owned()
 }

@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+use serde::{Deserialize, Serialize};
+
 use super::Check;
 use super::outcome::Outcome;
 use crate::model::service::{CheckResult, CheckStatus, NO_RESULT};
@@ -13,6 +15,17 @@ pub(crate) struct State {
     /// Number of results in a row that contradict [`Self::is_failing`].
     streak: u32,
     /// The last error of a failing check, or else the output of the last outcome, for all members.
+    error: String,
+}
+
+/// A [`State`] as it passes to another version of the agent.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct HandedState {
+    is_failing: bool,
+    is_warning: bool,
+    has_result: bool,
+    streak: u32,
     error: String,
 }
 
@@ -84,6 +97,29 @@ impl State {
             is_warning: self.status == CheckStatus::Warning,
             details: None,
         }
+    }
+}
+
+impl From<&State> for HandedState {
+    fn from(state: &State) -> Self {
+        Self {
+            is_failing: state.is_failing(),
+            is_warning: state.status == CheckStatus::Warning,
+            has_result: state.has_result,
+            streak: state.streak,
+            error: state.error.clone(),
+        }
+    }
+}
+
+impl From<&HandedState> for State {
+    fn from(handed: &HandedState) -> Self {
+        let status = match (handed.is_failing, handed.is_warning) {
+            (true, _) => CheckStatus::Failing,
+            (false, true) => CheckStatus::Warning,
+            (false, false) => CheckStatus::Passing,
+        };
+        Self { status, has_result: handed.has_result, streak: handed.streak, error: handed.error.clone() }
     }
 }
 

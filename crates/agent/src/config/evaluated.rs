@@ -51,6 +51,8 @@ pub struct Config {
     /// The address of Consul's API. `None`: the API is disabled.
     pub(crate) consul_addr: Option<SocketAddr>,
     pub(crate) consul_datacenter: String,
+    /// Whether the agent rejects the drains and restarts that other members request.
+    pub(crate) disable_remote_maintenance: bool,
     pub(crate) checks: Vec<Check>,
     pub(crate) services: Vec<Definition>,
     pub(crate) templates: Vec<Template>,

@@ -27,6 +27,7 @@ pub(crate) struct Plan {
     pub(crate) services: Vec<Definition>,
     pub(crate) templates: Vec<Template>,
     pub(crate) signals: SignalSettings,
+    pub(crate) disable_remote_maintenance: bool,
     /// The keys that differ from the start, but that a running agent does not change.
     pub(crate) restart_for: Vec<String>,
     /// Errors about settings that the agent keeps as they are, such as a keyring file that was deleted.
@@ -79,6 +80,7 @@ pub(crate) fn plan(started: &Config, loaded: Loaded) -> Result<Plan, Diagnostic>
         services: config.services,
         templates: config.templates,
         signals,
+        disable_remote_maintenance: config.disable_remote_maintenance,
         restart_for,
         next_start_errors,
     })
@@ -145,7 +147,7 @@ mod tests {
             "event_handler_json": true, "leave_on_terminate": true, "skip_leave_on_interrupt": true,
             "checks": [{"name": "web", "run": "true"}],
             "templates": [{"name": "list", "from": "no.template"}],
-            "MsgpackUseNewTimeFormat": true,
+            "MsgpackUseNewTimeFormat": true, "disable_remote_maintenance": true,
         });
         let plan = reload(&json!({}), &after).expect("accepted");
 
@@ -156,6 +158,7 @@ mod tests {
         assert_eq!(plan.event_handlers.list.len(), 1);
         assert_eq!(plan.checks[0].name, "web");
         assert_eq!(plan.templates.len(), 1);
+        assert!(plan.disable_remote_maintenance);
         assert_eq!(plan.signals, SignalSettings { leave_on_interrupt: false, leave_on_terminate: true });
         assert!(plan.restart_for.is_empty(), "{:?}", plan.restart_for);
         assert_eq!(plan.next_start_errors, []);

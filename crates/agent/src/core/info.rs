@@ -59,7 +59,11 @@ fn runtime() -> Section {
     let mut section = Section::new("runtime");
     section.add("os", std::env::consts::OS);
     section.add("arch", arch);
-    section.add("version", concat!("rust-", env!("CARGO_PKG_RUST_VERSION")));
+    // A key of its own for the version of Serfdom would be one more than HashiCorp's agent has.
+    section.add(
+        "version",
+        concat!("rust-", env!("CARGO_PKG_RUST_VERSION"), ", Serfdom ", env!("CARGO_PKG_VERSION")),
+    );
     section.add("max_procs", metrics.num_workers());
     section.add("goroutines", metrics.num_alive_tasks());
     section.add("cpu_count", *CPUS);

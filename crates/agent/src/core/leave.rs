@@ -58,7 +58,7 @@ impl Core {
     }
 
     /// Whether a leave or a shutdown has begun.
-    pub(super) fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.hand_over.has_begun.load(Relaxed)
     }
 

@@ -12,14 +12,17 @@ pub(crate) mod join;
 pub(crate) mod keys;
 pub(crate) mod leave;
 pub(crate) mod local;
+pub(crate) mod maintenance;
 pub(crate) mod member_filter;
 pub(crate) mod peers;
 pub(crate) mod queries;
 pub(crate) mod readiness;
 pub(crate) mod rendering;
+pub(crate) mod restart;
 pub(crate) mod summary;
 pub(crate) mod values;
 
+use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -42,6 +45,7 @@ use self::member_filter::{Filter, FilterMatcher, MatchError};
 use self::queries::ClientQuery;
 use self::queries::results::Results;
 use self::rendering::{NamedTemplates, RenderError};
+use self::restart::Restarts;
 use self::values::ValueStore;
 use crate::config::Config;
 use crate::doctor::{self, Doctor};
@@ -75,6 +79,9 @@ pub(crate) struct Core {
     data_dir: Option<PathBuf>,
     hand_over: HandOver,
     is_stop_requested: watch::Sender<bool>,
+    is_remote_maintenance_disabled: watch::Sender<bool>,
+    restarts: Restarts,
+    run_id: u64,
 }
 
 /// The parts that the agent creates before its node, and the node.
@@ -88,6 +95,8 @@ pub(crate) struct Parts {
     pub(crate) participant: Participant,
     /// The addresses of `retry_join`, as of the last reload.
     pub(crate) retry_join: watch::Receiver<JoinList>,
+    /// Why the last restart has started the old program again.
+    pub(crate) restart_failure: Option<String>,
 }
 
 /// A client cannot watch the log.
@@ -106,13 +115,13 @@ pub(crate) enum Removal {
 
 impl Core {
     pub(crate) fn new(config: &Config, parts: Parts) -> Self {
-        let Parts { serf, telemetry, history, log, local, participant, retry_join } = parts;
+        let Parts { serf, telemetry, history, log, local, participant, retry_join, restart_failure } = parts;
         let catalog = Arc::new(LiveCatalog::new(&serf, &telemetry, config));
         Self {
             values: ValueStore::new(&serf, config),
             availability: LocalAvailability::new(&serf, &local),
             query_results: Results::new(log.is_none()),
-            rotations: Rotations::new(&serf, participant),
+            rotations: Rotations::new(&serf, participant, history.clone()),
             serf,
             telemetry,
             history,
@@ -127,6 +136,9 @@ impl Core {
             data_dir: config.node.data_dir.clone(),
             hand_over: HandOver::default(),
             is_stop_requested: watch::Sender::new(false),
+            is_remote_maintenance_disabled: watch::Sender::new(config.disable_remote_maintenance),
+            restarts: Restarts::new(restart_failure),
+            run_id: RandomState::new().hash_one(0),
         }
     }
 
@@ -143,6 +155,15 @@ impl Core {
 
     pub(crate) fn state(&self) -> NodeState {
         self.serf.state()
+    }
+
+    /// Differs after each start of the agent.
+    pub(crate) fn run_id(&self) -> u64 {
+        self.run_id
+    }
+
+    pub(crate) fn restarts(&self) -> &Restarts {
+        &self.restarts
     }
 
     pub(crate) fn telemetry(&self) -> &Telemetry {
@@ -183,7 +204,12 @@ impl Core {
 
     /// The members that pass the filter, each with its condition, sorted by name.
     pub(crate) async fn conditions(&self, filter: &Filter) -> Result<Vec<(Member, Condition)>, MatchError> {
-        let (members, conditions): (Vec<_>, Vec<_>) = self.serf.conditions().into_iter().unzip();
+        let mut listed = self.serf.conditions();
+        for (member, condition) in &mut listed {
+            self.history.backdate(member, condition);
+        }
+
+        let (members, conditions): (Vec<_>, Vec<_>) = listed.into_iter().unzip();
         let selected = self.matcher.select(filter, &members).await?;
         Ok(selected.into_iter().map(|at| (members[at].clone(), conditions[at].clone())).collect())
     }

@@ -6,7 +6,8 @@ use std::mem;
 use compact_str::CompactString;
 use serfdom::{MemberState, Name};
 
-use super::entry::{Change, Entry, Topic, shortened, shortened_error};
+use super::entry::{Change, Entry, Topic, shortened, shortened_error, shortened_reason};
+use super::restored::RestoredServices;
 use crate::model::service::announcement::{Announcement, part_of, service_key};
 use crate::model::service::{CheckResult, Service};
 
@@ -46,8 +47,14 @@ impl Announced {
     }
 }
 
-/// Compares the state of a member with its previous one. It reads only the services that have changed.
-pub(super) fn compare(node: &Name, previous: Option<Announced>, state: MemberState) -> Comparison {
+/// Compares the state of a member with its previous one. It reads only the services that have changed. `restored` has
+/// the services of the member that only an earlier run has seen. Those that the state has are removed from it.
+pub(super) fn compare(
+    node: &Name,
+    previous: Option<Announced>,
+    restored: &mut RestoredServices,
+    state: MemberState,
+) -> Comparison {
     // A join lists all services of a cluster. They have a limit of their own, and so replace no later change.
     let is_first = previous.is_none();
     let Announced { state: previous, mut failing } = previous.unwrap_or_default();
@@ -63,14 +70,20 @@ pub(super) fn compare(node: &Name, previous: Option<Announced>, state: MemberSta
     let mut entries = Vec::new();
     for service in &after.services {
         let old = removed.remove(&service.id).map(AsRef::as_ref);
+        let recorded = restored.remove(&Name::from(service.id.as_str())).unwrap_or_default();
         if old.is_none_or(|old| is_moved(old, service)) {
             let topic =
                 if is_first || is_in_new_part(service) { Topic::FirstServices } else { Topic::Service };
-            entries.push(registration(node, service, topic));
+            let entry = registration(node, service, topic);
+            if recorded.name != entry.service || recorded.endpoint.as_ref() != Some(&entry.reason) {
+                entries.push(entry);
+            }
         }
 
+        let key = |check: &Name| CheckKey { service_id: service.id.clone(), name: check.to_string().into() };
+        failing.extend(recorded.failing.iter().map(key));
         entries.extend(check_entries(node, service, &mut failing));
-        entries.extend(drain_entry(node, old, service));
+        entries.extend(drain_entry(node, old.and_then(drain_reason).or(recorded.drain_reason), service));
     }
     for service in removed.into_values() {
         take_failing(&mut failing, service);
@@ -139,15 +152,21 @@ fn check_entries(node: &Name, service: &Service, failing: &mut BTreeSet<CheckKey
     entries
 }
 
-fn drain_entry(node: &Name, old: Option<&Service>, service: &Service) -> Option<Entry> {
-    let change = match (old.is_some_and(|old| old.is_drained), service.is_drained) {
-        (false, true) => Change::ServiceDrained,
-        (true, false) => Change::ServiceUndrained,
+/// `None` unless the service is drained.
+fn drain_reason(service: &Service) -> Option<String> {
+    service.is_drained.then(|| shortened_reason(&service.details().drain_reason))
+}
+
+/// `before` is the previous result of [`drain_reason`].
+fn drain_entry(node: &Name, before: Option<String>, service: &Service) -> Option<Entry> {
+    let (change, reason) = match (before, drain_reason(service)) {
+        (None, Some(reason)) => (Change::ServiceDrained, reason),
+        // A member whose state is full leaves the reasons out. That is no change.
+        (Some(old), Some(reason)) if reason != old && !reason.is_empty() => (Change::ServiceDrained, reason),
+        (Some(_), None) => (Change::ServiceUndrained, String::new()),
         _ => return None,
     };
-
-    let reason = shortened_error(&service.details().drain_reason).into();
-    Some(Entry { reason, ..Entry::of_service(node, service, change, Topic::ServiceDrain) })
+    Some(Entry { reason: reason.into(), ..Entry::of_service(node, service, change, Topic::ServiceDrain) })
 }
 
 fn error_of(check: &CheckResult) -> Option<String> {
@@ -161,9 +180,11 @@ pub(super) fn complete(entry: &mut Entry, announcement: &Announcement) {
             let has_name = |check: &&CheckResult| check.name.as_bytes() == name.as_bytes();
             let check = announcement.node_checks.iter().find(has_name);
             entry.error = check.filter(|check| check.is_failing && !check.is_pending()).and_then(error_of);
+            entry.is_written &= entry.error.is_none();
         }
         (Change::Drained, _) if entry.reason.is_empty() => {
-            entry.reason = shortened_error(&announcement.drain_reason).into();
+            entry.reason = shortened_reason(&announcement.drain_reason).into();
+            entry.is_written &= entry.reason.is_empty();
         }
         _ => {}
     }

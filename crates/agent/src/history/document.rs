@@ -26,8 +26,8 @@ struct EntryDocument {
     time: String,
     /// Name of the member. A name of more than 256 bytes is shortened.
     node: String,
-    /// `joined`, `unreachable`, `reachable`, `flapping`, `failed`, `left`, `forced-out`, `removed`, `check-failing`,
-    /// `check-passing`, `drained`, `undrained` or `stalled`. For a service: `service-registered`,
+    /// `joined`, `restarted`, `unreachable`, `reachable`, `flapping`, `failed`, `left`, `forced-out`, `removed`,
+    /// `excluded`, `check-failing`, `check-passing`, `drained`, `undrained` or `stalled`. For a service: `service-registered`,
     /// `service-deregistered`, `service-failing`, `service-passing`, `service-drained` or `service-undrained`.
     change: String,
     /// For a change of the member's state: `joined`, `answered`, `flapping`, `silent`, `refused`, `reported`, `left`,

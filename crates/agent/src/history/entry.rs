@@ -2,30 +2,35 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
+use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
 use serfdom::{Cause, Condition, Member, Name, Status, TransitionKind};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::model::health::{failing_checks, is_drained};
 use crate::model::service::Service;
+use crate::model::service::announcement::DRAIN_REASON_MAX;
 use crate::support::text::lossy;
 
 /// Maximum length of a stored name or error, in bytes. Each host name fits. Peers can send names of 16 KiB.
 const TEXT_MAX: usize = 256;
 
+pub(super) const RETURN_AFTER_FAILURE: &str = "returned after a failure";
+pub(super) const RETURN_AFTER_LEAVE: &str = "returned after a leave";
+
 /// One change.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
-    /// Orders the entries, also if the system's date is set.
-    pub(super) instant: Instant,
+    /// Orders the entries, also if the system's date is set. The history assigns it.
+    pub(super) position: i64,
     pub(super) time: SystemTime,
     pub(super) subject: Subject,
     pub(super) change: Change,
     pub(super) topic: Topic,
     /// The word of [`Cause::as_str`], for a change of the member's state.
-    pub(super) cause: Option<&'static str>,
+    pub(super) cause: Option<Cow<'static, str>>,
     pub(super) reporter: Option<Name>,
     /// A phrase for operators. Empty if the change has no known reason.
     pub(super) reason: Cow<'static, str>,
@@ -37,6 +42,8 @@ pub(super) struct Entry {
     pub(super) local_error: Option<String>,
     /// The duration of a stall.
     pub(super) duration: Option<Duration>,
+    /// Whether the writer of the file has received the entry as it is now.
+    pub(super) is_written: bool,
 }
 
 /// What has changed: a member, one of its services, or a check of either. All names are [`shortened`].
@@ -47,9 +54,11 @@ pub(super) struct Subject {
     pub(super) check: Option<Name>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub(super) enum Change {
     Joined,
+    Restarted,
     Unreachable,
     Reachable,
     Flapping,
@@ -57,6 +66,7 @@ pub(super) enum Change {
     Left,
     ForcedOut,
     Removed,
+    Excluded,
     CheckFailing,
     CheckPassing,
     Drained,
@@ -71,7 +81,8 @@ pub(super) enum Change {
 }
 
 /// The entries that share a limit. An entry replaces only those of its own topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub(super) enum Topic {
     /// Joins, leaves and removals without a failure.
     Membership,
@@ -144,7 +155,7 @@ impl<'a> MemberChange<'a> {
         // A member whose leave has arrived before its join already has the cause of that leave.
         let cause = if change == Change::Joined { &Cause::Joined } else { self.cause };
         Entry {
-            cause: Some(cause.as_str()),
+            cause: Some(cause.as_str().into()),
             reporter: cause.reporter().map(shortened),
             reason: self.reason(change),
             ..Entry::new(&self.member.name, change, self.topic(change))
@@ -171,8 +182,8 @@ impl<'a> MemberChange<'a> {
         match (change, self.cause) {
             (Change::Joined, _) => match self.previous_status() {
                 None => "new member".into(),
-                Some(Status::Failed) => "returned after a failure".into(),
-                Some(_) => "returned after a leave".into(),
+                Some(Status::Failed) => RETURN_AFTER_FAILURE.into(),
+                Some(_) => RETURN_AFTER_LEAVE.into(),
             },
             (Change::Flapping, _) => "answers, but its return to service is delayed".into(),
             (Change::Left, Cause::Left) => "leave announced".into(),
@@ -208,9 +219,9 @@ impl<'a> MemberChange<'a> {
 
 impl Entry {
     /// An entry of this moment, without details.
-    fn new(node: &Name, change: Change, topic: Topic) -> Self {
+    pub(super) fn new(node: &Name, change: Change, topic: Topic) -> Self {
         Self {
-            instant: Instant::now(),
+            position: 0,
             time: SystemTime::now(),
             subject: Subject { node: shortened(node), service_id: None, check: None },
             change,
@@ -222,6 +233,42 @@ impl Entry {
             error: None,
             local_error: None,
             duration: None,
+            is_written: false,
+        }
+    }
+
+    /// The start of this agent.
+    pub(super) fn of_start(node: &Name) -> Self {
+        Self {
+            cause: Some(Cause::Joined.as_str().into()),
+            reason: "this agent started".into(),
+            ..Self::new(node, Change::Joined, Topic::Membership)
+        }
+    }
+
+    /// The start of this agent by `serf restart`.
+    pub(super) fn of_restart(node: &Name) -> Self {
+        Self {
+            reason: "this agent, without a leave".into(),
+            ..Self::new(node, Change::Restarted, Topic::Membership)
+        }
+    }
+
+    /// The return of a member that was unreachable before a restart.
+    pub(super) fn of_answer(node: &Name) -> Self {
+        Self {
+            cause: Some(Cause::Answered.as_str().into()),
+            reason: Cause::Answered.to_string().into(),
+            ..Self::new(node, Change::Reachable, Topic::Reachability)
+        }
+    }
+
+    /// The removal of a member by a key rotation. It may end a failure, so it has that topic.
+    pub(super) fn of_exclusion(node: &Name) -> Self {
+        Self {
+            cause: Some(Cause::Forced.as_str().into()),
+            reason: "it has no valid key".into(),
+            ..Self::new(node, Change::Excluded, Topic::Failure)
         }
     }
 
@@ -238,7 +285,6 @@ impl Entry {
         let now = Self::new(node, Change::Stalled, Topic::Stall);
         let shown = GoDuration::from(Duration::from_millis(duration.as_millis() as u64));
         Self {
-            instant: now.instant.checked_sub(duration).unwrap_or(now.instant),
             time: now.time.checked_sub(duration).unwrap_or(now.time),
             reason: format!("did not run for at least {shown}").into(),
             duration: Some(duration),
@@ -248,9 +294,25 @@ impl Entry {
 }
 
 impl Change {
+    /// Whether it changes the status or the reachability of a member.
+    pub(super) fn is_of_state(self) -> bool {
+        self.is_live() || self == Self::Failed || self.ends_services()
+    }
+
+    /// Whether it is a change of the state after which the member has the status `alive`.
+    pub(super) fn is_live(self) -> bool {
+        matches!(self, Self::Joined | Self::Unreachable | Self::Reachable | Self::Flapping)
+    }
+
+    /// Whether the member has left, and so has no services.
+    pub(super) fn ends_services(self) -> bool {
+        matches!(self, Self::Left | Self::ForcedOut | Self::Removed | Self::Excluded)
+    }
+
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Joined => "joined",
+            Self::Restarted => "restarted",
             Self::Unreachable => "unreachable",
             Self::Reachable => "reachable",
             Self::Flapping => "flapping",
@@ -258,6 +320,7 @@ impl Change {
             Self::Left => "left",
             Self::ForcedOut => "forced-out",
             Self::Removed => "removed",
+            Self::Excluded => "excluded",
             Self::CheckFailing => "check-failing",
             Self::CheckPassing => "check-passing",
             Self::Drained => "drained",
@@ -286,7 +349,15 @@ pub(super) fn shortened(name: &Name) -> Name {
     Name::from(format!("{start}{end}"))
 }
 
-/// Cuts the error of a check, or the reason of a drain, after [`TEXT_MAX`] bytes.
+/// Limits the reason of a drain, or a stored text, to [`DRAIN_REASON_MAX`] bytes.
+pub(super) fn shortened_reason(reason: &str) -> String {
+    if reason.len() <= DRAIN_REASON_MAX {
+        return reason.to_owned();
+    }
+    format!("{}...", &reason[..reason.floor_char_boundary(DRAIN_REASON_MAX - "...".len())])
+}
+
+/// Cuts the error of a check after [`TEXT_MAX`] bytes.
 pub(super) fn shortened_error(error: &str) -> String {
     let kept = &error[..error.floor_char_boundary(TEXT_MAX)];
     if kept.len() < error.len() { format!("{kept}...") } else { kept.to_owned() }

@@ -2,40 +2,76 @@
 //!
 //! The node's observers add the entries of members. One task adds those of services; it wakes only when the state of a
 //! member changes. Each topic has a queue of its own: the joins of a large cluster do not replace a failure.
+//! The entries pass to the next run through a file in the data directory, or through the handover of `serf restart`.
 
 mod announcements;
 pub(crate) mod document;
 mod entry;
+mod file;
 mod queue;
 mod records;
+mod restored;
+mod stored;
 #[cfg(test)]
 mod tests;
+mod writer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use serfdom::{MemberState, Name, Serf, TransitionObserver};
+use futures_util::future::OptionFuture;
+use serfdom::proto::serf::Readiness;
+use serfdom::{Condition, Member, MemberState, Name, Serf, Status, TransitionObserver};
 use serfdom_client::message::HistoryResponse;
+use tokio::sync::watch;
 use tokio::task::yield_now;
+use tokio::time::sleep_until;
 
 use self::announcements::{Announced, Comparison, compare, complete};
-use self::entry::{Change, Entry, MemberChange, Subject, Topic, shortened, shortened_error};
-use self::queue::Queue;
+use self::entry::{
+    Change, Entry, MemberChange, Subject, Topic, shortened, shortened_error, shortened_reason,
+};
+use self::file::HistoryFile;
+use self::queue::Queues;
 use self::records::{entry_record, state_record};
+use self::restored::Restored;
+pub(crate) use self::stored::Handover;
+use self::writer::Writer;
 use crate::model::service::announcement::Announcement;
 use crate::support::text::quote;
 
 /// The number of member states that are compared before other tasks run. That takes about a millisecond.
 const STEP: usize = 64;
+/// A reason that arrives this much later than the tag of its drain is a new reason.
+const REASON_DELAY_MAX: Duration = Duration::from_secs(10);
+/// How long a service of the last run may be missing before it counts as deregistered. A node that has caught up can
+/// still lack the state of a member that has just joined, or some of its parts.
+const SERVICES_WAIT: Duration = Duration::from_secs(10);
 
 /// The history of an agent. Clones share it. The node waits while it is locked, so readers copy the entries.
 #[derive(Clone)]
-pub(crate) struct History(Arc<Mutex<State>>);
+pub(crate) struct History(Arc<Shared>);
+
+struct Shared {
+    state: Mutex<State>,
+    /// `None` without a data directory. It is locked before `state`.
+    writer: Option<Mutex<Writer>>,
+}
 
 struct State {
     local: Name,
-    queues: BTreeMap<Topic, Queue>,
+    queues: Queues,
+    /// The position of a new entry is the time since this moment, in microseconds.
+    opened: Instant,
+    /// The highest position so far.
+    position: i64,
+    /// Notifies the writer of new and completed entries.
+    changes: watch::Sender<()>,
+    restored: Restored,
+    /// The members that a key rotation is about to remove.
+    excluded: BTreeSet<Name>,
     /// The latest error of each check of this node, by name.
     check_errors: BTreeMap<Name, String>,
     /// By member. That of a failed member stays, so its return lists only what has changed meanwhile.
@@ -60,16 +96,35 @@ pub(crate) enum CheckErrors {
 }
 
 impl History {
-    /// `local` is the name of the agent's node.
+    /// A history without entries and without a file. `local` is the name of the agent's node.
+    #[cfg(test)]
     pub(crate) fn new(local: Name) -> Self {
-        let state = State {
-            local,
-            queues: BTreeMap::new(),
-            check_errors: BTreeMap::new(),
-            announced: BTreeMap::new(),
-            stalled: Duration::ZERO,
-        };
-        Self(Arc::new(Mutex::new(state)))
+        Self(Arc::new(Shared { state: Mutex::new(State::new(local, 0)), writer: None }))
+    }
+
+    /// Restores the entries of earlier runs, and records this start. `local` is the name of the agent's node. A
+    /// handover means that `serf restart` has started the agent. It blocks to read the file, and writes nothing.
+    pub(crate) fn open(local: Name, data_dir: Option<&Path>, handover: Option<Handover>) -> Self {
+        let start = if handover.is_some() { Entry::of_restart(&local) } else { Entry::of_start(&local) };
+        let (file, stored) = data_dir.map(|directory| HistoryFile::open(directory, &local)).unzip();
+        let earlier = handover.and_then(Handover::into_queues).or(stored).unwrap_or_default();
+
+        let mut entries: Vec<Entry> = earlier.entries().cloned().collect();
+        entries.sort_by_key(|entry| entry.position);
+        entries.push(start);
+
+        let mut state = State::new(local, earlier.dropped());
+        state.restored = Restored::of(&entries, &state.local);
+        for entry in entries {
+            state.position += 1;
+            state.queues.push(Entry { position: state.position, ..entry });
+        }
+        Self(Arc::new(Shared { state: Mutex::new(state), writer: file.map(Writer::new).map(Mutex::new) }))
+    }
+
+    /// The argument of [`Self::open`] for the agent that replaces this one.
+    pub(crate) fn handover(&self) -> Handover {
+        Handover::of(&self.state().queues)
     }
 
     /// Creates the observer that records the changes of members.
@@ -81,45 +136,123 @@ impl History {
     fn record_change(&self, change: &MemberChange<'_>) {
         let mut state = self.state();
         let is_local = change.member.name == state.local;
+        let is_excluded = state.excluded.contains(&change.member.name);
 
-        for mut entry in change.entries() {
+        for mut entry in state.restored.new_entries(change) {
             if is_local {
-                state.add_local_details(&mut entry, change);
+                state.add_local_details(&mut entry);
+            } else if entry.change.ends_services() {
+                state.announced.remove(&change.member.name);
             }
             state.add_announced_details(&mut entry);
 
-            // A member that has left has no services.
-            if matches!(entry.change, Change::Left | Change::ForcedOut | Change::Removed) {
-                state.announced.remove(&change.member.name);
+            // The node removes an excluded member in two steps, as after `force-leave -prune`.
+            match entry.change {
+                Change::Left | Change::ForcedOut if is_excluded => {}
+                Change::Removed if is_excluded => state.push(Entry::of_exclusion(&change.member.name)),
+                _ => state.push(entry),
             }
-            state.push(entry);
         }
+    }
+
+    /// Sets the members whose removal is an exclusion by a key rotation.
+    pub(crate) fn set_excluded(&self, names: &BTreeSet<String>) {
+        self.state().excluded = names.iter().map(Name::from).collect();
     }
 
     /// Records the changes of services until the node has shut down.
     pub(crate) async fn follow_services(self, serf: Serf) {
         let mut states = serf.member_states().watch();
+        let mut is_first = true;
+        // The members that lack services of the last run, each with the end of its wait. The earliest is first.
+        let mut awaited: VecDeque<(Instant, Name)> = VecDeque::new();
 
-        while let Ok(changes) = states.changed().await {
+        loop {
+            let wait = OptionFuture::from(awaited.front().map(|(end, _)| sleep_until((*end).into())));
+            let changes = tokio::select! {
+                changes = states.changed() => changes,
+                Some(()) = wait => {
+                    if let Some((_, node)) = awaited.pop_front()
+                        && self.record_current_state(&serf, &node)
+                    {
+                        self.record_missing_services(&node);
+                    }
+                    continue;
+                }
+            };
+            let Ok(changes) = changes else { return };
+
             for step in changes.chunks(STEP) {
                 for change in step {
-                    // The state of a member disappears when it fails. That is no change of its services.
-                    if let Ok(Some(state)) = serf.member_states().get(change.name.clone()) {
-                        self.record_state(&change.name, state);
+                    if self.record_current_state(&serf, &change.name) && self.lacks_services(&change.name) {
+                        awaited.push_back((Instant::now() + SERVICES_WAIT, change.name.clone()));
                     }
                 }
                 yield_now().await;
             }
+
+            // The first changes arrive when the node has caught up. They lack the members with an empty state.
+            if is_first {
+                is_first = false;
+                for member in serf.members().iter() {
+                    if member.status == Status::Alive && self.lacks_services(&member.name) {
+                        awaited.push_back((Instant::now() + SERVICES_WAIT, member.name.clone()));
+                    }
+                }
+                tokio::spawn(self.clone().record_missing_members(serf.clone()));
+            }
+        }
+    }
+
+    /// Returns whether the member has a state. That disappears when it fails, which is no change of its services.
+    fn record_current_state(&self, serf: &Serf, node: &Name) -> bool {
+        let Ok(Some(state)) = serf.member_states().get(node.clone()) else { return false };
+        self.record_state(node, state);
+        true
+    }
+
+    /// Whether a member had services in the last run that its state has not had yet.
+    fn lacks_services(&self, node: &Name) -> bool {
+        self.state().restored.has_services(node)
+    }
+
+    /// Records the services that a member has lost while the agent was down.
+    fn record_missing_services(&self, node: &Name) {
+        let mut state = self.state();
+        for entry in state.restored.deregistrations(node) {
+            state.push(entry);
+        }
+    }
+
+    /// Records the members that have disappeared while the agent was down.
+    async fn record_missing_members(self, serf: Serf) {
+        let readiness = serf.wait_for_readiness(Readiness::HasMembers).await;
+        let members = serf.members();
+
+        // An agent that is alone may only wait for `serf join`.
+        if readiness >= Readiness::HasMembers && members.len() > 1 {
+            self.record_removals(&members);
+        }
+    }
+
+    fn record_removals(&self, listed: &[Member]) {
+        let mut state = self.state();
+        for entry in state.restored.removals(listed) {
+            state.push(entry);
         }
     }
 
     fn record_state(&self, node: &Name, member_state: MemberState) {
         let previous = self.state().announced.get_mut(node).map(Announced::take);
-        let Comparison { entries, announcement, announced } = compare(node, previous, member_state);
+        let mut restored = self.state().restored.take_services(node);
+        let Comparison { entries, announcement, announced } =
+            compare(node, previous, &mut restored, member_state);
 
         let mut state = self.state();
+        state.restored.keep_services(node, restored);
         state.announced.insert(node.clone(), announced);
         state.complete_earlier_entries(node, &announcement);
+        state.record_drain_reason(node, &announcement);
         for entry in entries {
             state.push(entry);
         }
@@ -166,11 +299,21 @@ impl History {
         let Some(node) = node else { return Ok(report) };
 
         match serf.member(node.clone()).zip(serf.condition(node.clone())) {
-            Some((member, condition)) => report.current = Some(state_record(&member, &condition)),
+            Some((member, mut condition)) => {
+                self.backdate(&member, &mut condition);
+                report.current = Some(state_record(&member, &condition));
+            }
             None if report.entries.is_empty() => return Err(UnknownMember(shortened(&node))),
             None => {}
         }
         Ok(report)
+    }
+
+    /// Sets the time of a state that began before this start. The node has only the time at which it first saw it.
+    pub(crate) fn backdate(&self, member: &Member, condition: &mut Condition) {
+        if let Some(onset) = self.state().restored.onset(member, condition) {
+            condition.since = onset;
+        }
     }
 
     /// The entries of one member or of all, the oldest first.
@@ -178,32 +321,50 @@ impl History {
         let node = node.map(shortened);
         let is_wanted = |entry: &&Entry| node.as_ref().is_none_or(|node| entry.subject.node == *node);
 
-        let mut entries: Vec<Entry> =
-            self.state().queues.values().flat_map(Queue::entries).filter(is_wanted).cloned().collect();
-        entries.sort_by_key(|entry| entry.instant);
+        let mut entries: Vec<Entry> = self.state().queues.entries().filter(is_wanted).cloned().collect();
+        entries.sort_by_key(|entry| entry.position);
         entries
     }
 
     fn dropped(&self) -> u64 {
-        self.state().queues.values().map(Queue::dropped).sum()
+        self.state().queues.dropped()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl State {
-    fn push(&mut self, entry: Entry) {
-        self.queues.entry(entry.topic).or_default().push(entry);
+    fn new(local: Name, dropped: u64) -> Self {
+        Self {
+            local,
+            queues: Queues::with_dropped(dropped),
+            opened: Instant::now(),
+            position: 0,
+            changes: watch::Sender::new(()),
+            restored: Restored::default(),
+            excluded: BTreeSet::new(),
+            check_errors: BTreeMap::new(),
+            announced: BTreeMap::new(),
+            stalled: Duration::ZERO,
+        }
+    }
+
+    fn push(&mut self, mut entry: Entry) {
+        self.position = (self.opened.elapsed().as_micros() as i64).max(self.position + 1);
+        // A stall has the position of its start.
+        entry.position = self.position - entry.duration.unwrap_or_default().as_micros() as i64;
+
+        self.restored.outdate(&entry);
+        self.queues.push(entry);
+        self.changes.send_replace(());
     }
 
     /// Adds what the agent has only for its own node.
-    fn add_local_details(&self, entry: &mut Entry, change: &MemberChange<'_>) {
-        match (entry.change, &entry.subject.check) {
-            (Change::Joined, _) if change.previous.is_none() => entry.reason = "this agent started".into(),
-            (Change::CheckFailing, Some(check)) => entry.local_error = self.check_errors.get(check).cloned(),
-            _ => {}
+    fn add_local_details(&self, entry: &mut Entry) {
+        if let (Change::CheckFailing, Some(check)) = (entry.change, &entry.subject.check) {
+            entry.local_error = self.check_errors.get(check).cloned();
         }
     }
 
@@ -218,18 +379,34 @@ impl State {
 
     /// Like [`Self::add_announced_details`], for tags that have arrived first.
     fn complete_earlier_entries(&mut self, node: &Name, announcement: &Announcement) {
-        let mut complete_latest = |topic: Topic, check: Option<Name>| {
-            let subject = Subject { node: shortened(node), service_id: None, check };
-            if let Some(entry) = self.queues.get_mut(&topic).and_then(|queue| queue.latest_mut(&subject)) {
-                complete(entry, announcement);
-            }
-        };
-
         for check in announcement.node_checks.iter().filter(|check| check.is_failing) {
-            complete_latest(Topic::Check, Some(check.name.as_str().into()));
+            let check = Some(check.name.as_str().into());
+            let subject = Subject { node: shortened(node), service_id: None, check };
+            if let Some(entry) = self.queues.latest_mut(Topic::Check, &subject) {
+                complete(entry, announcement);
+                if !entry.is_written {
+                    self.changes.send_replace(());
+                }
+            }
         }
-        if !announcement.drain_reason.is_empty() {
-            complete_latest(Topic::Drain, None);
+    }
+
+    /// Adds the reason to the entry of a drain that has just begun. A later reason gets an entry of its own.
+    fn record_drain_reason(&mut self, node: &Name, announcement: &Announcement) {
+        let subject = Subject { node: shortened(node), service_id: None, check: None };
+        let Some(latest) = self.queues.latest_mut(Topic::Drain, &subject) else { return };
+
+        // The reason of a drain that ends can disappear before its tag.
+        let reason = shortened_reason(&announcement.drain_reason);
+        if latest.change != Change::Drained || reason.is_empty() || latest.reason == reason {
+            return;
+        }
+
+        if latest.reason.is_empty() && latest.time.elapsed().unwrap_or_default() < REASON_DELAY_MAX {
+            complete(latest, announcement);
+            self.changes.send_replace(());
+        } else {
+            self.push(Entry { reason: reason.into(), ..Entry::new(node, Change::Drained, Topic::Drain) });
         }
     }
 }

@@ -1,16 +1,72 @@
-//! The latest entries of one topic.
+//! The latest entries of each topic.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::entry::{Entry, Subject};
+use super::entry::{Entry, Subject, Topic};
 
 /// Maximum number of entries of one topic. An entry takes about 1.5 KiB if all its texts have their maximum length.
 pub(super) const ENTRIES_MAX: usize = 1000;
 /// Maximum number of those for one member, service or check. So one that flaps cannot replace the entries of the others.
 pub(super) const SUBJECT_ENTRIES_MAX: usize = 50;
 
+/// The queues of all topics.
 #[derive(Default)]
-pub(super) struct Queue {
+pub(super) struct Queues {
+    by_topic: BTreeMap<Topic, Queue>,
+    /// The number of entries that earlier runs have dropped.
+    dropped_before: u64,
+}
+
+impl Queues {
+    pub(super) fn with_dropped(dropped_before: u64) -> Self {
+        Self { by_topic: BTreeMap::new(), dropped_before }
+    }
+
+    pub(super) fn push(&mut self, entry: Entry) {
+        self.by_topic.entry(entry.topic).or_default().push(entry);
+    }
+
+    /// Adds a stored entry. One that was stored again with more details replaces its earlier version.
+    pub(super) fn restore(&mut self, entry: Entry) {
+        match self.latest_mut(entry.topic, &entry.subject) {
+            Some(latest) if (latest.position, latest.change) == (entry.position, entry.change) => {
+                *latest = entry
+            }
+            _ => self.push(entry),
+        }
+    }
+
+    /// The entries, topic by topic.
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.by_topic.values().flat_map(|queue| &queue.entries)
+    }
+
+    pub(super) fn latest_mut(&mut self, topic: Topic, subject: &Subject) -> Option<&mut Entry> {
+        self.by_topic.get_mut(&topic)?.latest_mut(subject)
+    }
+
+    /// Returns copies of the selected entries, the oldest first, and marks them as written.
+    pub(super) fn mark_written(&mut self, is_selected: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+        let mut selected = Vec::new();
+        for entry in self.by_topic.values_mut().flat_map(|queue| &mut queue.entries) {
+            if is_selected(entry) {
+                entry.is_written = true;
+                selected.push(entry.clone());
+            }
+        }
+
+        selected.sort_by_key(|entry| entry.position);
+        selected
+    }
+
+    /// The number of entries that newer ones have replaced.
+    pub(super) fn dropped(&self) -> u64 {
+        self.dropped_before.saturating_add(self.by_topic.values().map(|queue| queue.dropped).sum())
+    }
+}
+
+#[derive(Default)]
+struct Queue {
     /// The oldest first.
     entries: VecDeque<Entry>,
     /// The number of entries of each subject that has some. It saves a search for most new entries.
@@ -20,7 +76,7 @@ pub(super) struct Queue {
 
 impl Queue {
     /// Adds an entry. At a limit, it replaces the oldest entry of its subject, or else the oldest of all.
-    pub(super) fn push(&mut self, entry: Entry) {
+    fn push(&mut self, entry: Entry) {
         let count = self.counts.entry(entry.subject.clone()).or_default();
         *count += 1;
         let mut replaced = None;
@@ -46,21 +102,12 @@ impl Queue {
         }
     }
 
-    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.iter()
-    }
-
     /// The latest entry of a subject.
-    pub(super) fn latest_mut(&mut self, subject: &Subject) -> Option<&mut Entry> {
+    fn latest_mut(&mut self, subject: &Subject) -> Option<&mut Entry> {
         if !self.counts.contains_key(subject) {
             return None;
         }
         self.entries.iter_mut().rfind(|entry| entry.subject == *subject)
-    }
-
-    /// The number of entries that newer ones have replaced.
-    pub(super) fn dropped(&self) -> u64 {
-        self.dropped
     }
 }
 

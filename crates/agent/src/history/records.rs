@@ -16,7 +16,7 @@ pub(super) fn entry_record(entry: &Entry, errors: CheckErrors) -> HistoryEntry {
     record.time = time_text(entry.time);
     record.node = name_text(&entry.subject.node);
     record.change = entry.change.as_str().into();
-    record.cause = entry.cause.map(Text::from);
+    record.cause = entry.cause.as_deref().map(Text::from);
     record.reporter = entry.reporter.as_ref().map(name_text);
     record.service = entry.service.as_ref().map(name_text);
     record.service_id = entry.subject.service_id.as_ref().map(name_text);

@@ -7,6 +7,7 @@ use serfdom_proto::wire::msgpack::{Dialect, Writer};
 use super::queue::{ENTRIES_MAX, SUBJECT_ENTRIES_MAX};
 use super::*;
 use crate::model::testing::member;
+use crate::support::files::testing::Directory;
 
 /// Records a change. The members have the form `NAME STATUS KEY=VALUE...`.
 fn record(history: &History, kind: TransitionKind, previous: Option<&str>, now: &str, cause: Cause) {
@@ -109,7 +110,7 @@ fn checks_and_drains_are_recorded_at_joins_and_updates_and_other_tags_are_not() 
 
 #[test]
 fn only_the_checks_of_this_node_have_an_error_without_an_announcement() {
-    let history = &History::new("a".into());
+    let history = &History::open("a".into(), None, None);
     history.set_check_error("web", "HTTP status 500");
     history.set_check_error("removed", "exit status 1");
     history.retain_check_errors(|check| check == "web");
@@ -287,4 +288,167 @@ fn services_of_a_large_join_replace_no_failure_and_no_removal() {
 
     assert_eq!(lines(history, "b"), ["service-failing: web: http: timeout", "service-deregistered: web"]);
     assert_eq!(history.entries(None).len(), ENTRIES_MAX + 2);
+}
+
+#[test]
+fn new_reason_of_a_drain_has_a_new_entry_with_its_whole_text() {
+    let long = format!("{} (from {})", "x".repeat(200), "h".repeat(253));
+    let history = &History::new("a".into());
+    update(history, "b alive", "b alive drained=true");
+    for reason in ["disk", "disk", long.as_str(), ""] {
+        let service = web(json!({"drained": true, "details": {"drain_reason": reason}}));
+        announce(history, "b", &[("drain", json!(reason)), service]);
+    }
+
+    let expected = [
+        "drained: disk".to_owned(),
+        "service-registered: web: port 80".to_owned(),
+        "service-drained: web: disk".to_owned(),
+        format!("drained: {long}"),
+        format!("service-drained: web: {long}"),
+    ];
+    assert_eq!(lines(history, "b"), expected);
+}
+
+#[test]
+fn excluded_member_has_one_entry_for_its_leave_and_its_removal() {
+    let history = &History::new("a".into());
+    history.set_excluded(&["b".to_owned(), "c".to_owned()].into());
+    for (member, cause) in [("b left", Cause::Left), ("c left", Cause::Forced), ("d left", Cause::Forced)] {
+        change(history, member, cause);
+        record(history, TransitionKind::Reap, None, member, Cause::Forced);
+    }
+
+    assert_eq!(lines(history, "b"), ["excluded: it has no valid key"]);
+    assert_eq!(lines(history, "c"), ["excluded: it has no valid key"]);
+    assert_eq!(lines(history, "d"), ["forced-out: by force-leave", "removed: by force-leave -prune"]);
+}
+
+/// The history of the next agent. The handover travels as JSON.
+fn restarted(history: &History) -> History {
+    let handover = serde_json::from_value(json!(history.handover())).expect("a handover");
+    History::open("a".into(), None, Some(handover))
+}
+
+/// Reports a member whose checks fail and that is drained, like its service.
+fn report_troubled(history: &History, node: &str) {
+    join(history, None, &format!("{node} alive failing=disk drained=true"));
+    let service = web(json!({
+        "drained": true, "details": {"drain_reason": "upgrade"},
+        "checks": [{"name": "http", "failing": true, "error": "timeout"}],
+    }));
+    announce(history, node, &[("drain", json!("kernel")), service]);
+}
+
+#[test]
+fn restart_records_nothing_that_the_entries_already_have() {
+    let before = &History::open("a".into(), None, None);
+    report_troubled(before, "a");
+    report_troubled(before, "b");
+    assert_eq!(lines(before, "b").len(), 6);
+
+    let after = &restarted(before);
+    report_troubled(after, "a");
+    report_troubled(after, "b");
+
+    let times = |history: &History| {
+        let entries = history.entries(Some(&"b".into()));
+        Vec::from_iter(
+            entries.iter().map(|entry| entry_record(entry, CheckErrors::Included).time.to_string()),
+        )
+    };
+    assert_eq!(lines(after, "b"), lines(before, "b"));
+    assert_eq!(times(after), times(before));
+    assert_eq!(lines(after, "a")[..6], lines(before, "a"));
+    assert_eq!(lines(after, "a")[6..], ["restarted: this agent, without a leave"]);
+}
+
+#[test]
+fn changes_while_the_agent_was_down_are_recorded() {
+    let before = &History::new("a".into());
+    report_troubled(before, "b");
+    report_troubled(before, "c");
+    change(before, "failed failed", silent());
+    change(before, "left left", Cause::Left);
+    change(before, "slow alive", silent());
+    join(before, None, "gone alive");
+
+    let after = &restarted(before);
+    join(after, None, "b alive failing=web");
+    announce(after, "b", &[web(json!({"port": 81, "checks": [{"name": "http"}]}))]);
+    announce(after, "c", &[]);
+    after.record_missing_services(&"c".into());
+    after.record_removals(&["a", "b", "c", "slow"].map(|name| member(&format!("{name} 10.0.0.1 alive"))));
+    for name in ["failed", "left", "slow"] {
+        join(after, None, &format!("{name} alive"));
+    }
+
+    let of_b = [
+        "check-failing: web",
+        "check-passing: disk",
+        "undrained",
+        "service-registered: web: port 81",
+        "service-passing: web: http",
+        "service-undrained: web",
+    ];
+    assert_eq!(lines(after, "b")[6..], of_b);
+    assert_eq!(lines(after, "c")[6..], ["service-deregistered: web"]);
+    assert_eq!(lines(after, "failed")[1..], ["joined: returned after a failure"]);
+    assert_eq!(lines(after, "left")[1..], ["joined: returned after a leave"]);
+    assert_eq!(lines(after, "slow")[1..], ["reachable: answered again"]);
+    assert_eq!(lines(after, "gone")[1..], ["removed: failed or left while this agent was down"]);
+}
+
+#[test]
+fn service_that_arrives_late_after_a_restart_is_not_deregistered() {
+    let before = &History::new("a".into());
+    report_troubled(before, "b");
+
+    let after = &restarted(before);
+    announce(after, "b", &[]);
+    assert!(after.lacks_services(&"b".into()));
+    report_troubled(after, "b");
+    after.record_missing_services(&"b".into());
+
+    assert_eq!(lines(after, "b"), lines(before, "b"));
+}
+
+#[test]
+fn member_that_the_node_does_not_report_again_has_its_later_changes() {
+    let before = &History::new("a".into());
+    join(before, None, "b alive failing=disk");
+
+    let after = &restarted(before);
+    update(after, "b alive failing=disk", "b alive");
+    change(after, "b failed", silent());
+    assert_eq!(lines(after, "b")[2..], ["check-passing: disk", "failed: silent, reported by c"]);
+}
+
+#[test]
+fn handover_of_another_version_still_means_a_restart() {
+    for handover in [json!({}), json!({"later": 1, "entries": [{"change": "moved", "later": 1}]})] {
+        let history = History::open("a".into(), None, Some(serde_json::from_value(handover).expect("valid")));
+        assert_eq!(lines(&history, "a"), ["restarted: this agent, without a leave"]);
+    }
+}
+
+#[tokio::test]
+async fn own_services_keep_their_entries_through_a_leave_and_a_start() {
+    let directory = Directory::new();
+    let open = || History::open("a".into(), Some(directory.path()), None);
+    let before = open();
+    report_troubled(&before, "a");
+    before.flush().await;
+    assert!(!directory.path().join("history.log").exists(), "the directory may belong to another agent");
+
+    let task = tokio::spawn(before.clone().persist());
+    yield_now().await;
+    change(&before, "a left", Cause::Left);
+    before.flush().await;
+    drop(before);
+    task.await.expect("it ends with the history");
+
+    let after = open();
+    report_troubled(&after, "a");
+    assert_eq!(lines(&after, "a")[6..], ["left: leave announced", "joined: this agent started"]);
 }

@@ -4,30 +4,45 @@
 
 pub(crate) mod banner;
 mod console;
+mod handover;
 mod ready;
 mod reload;
+mod restart;
 mod start;
+pub(crate) mod successor;
 
 use std::future::pending;
+use std::path::PathBuf;
+use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt};
 use log::Level::{Error, Info};
 use serfdom::JoinFailure;
+use tokio::task::yield_now;
 
+use self::handover::{Received, Suspended};
 use self::reload::Reloader;
-use self::start::ProcessError;
+use self::restart::Successor;
+use self::start::{ProcessError, Signals};
+use self::successor::{Objection, Place};
 use crate::agent::error::LeaveError;
 use crate::agent::{Agent, StopReason};
 use crate::config::Sources;
 use crate::core::leave::NotHandedOver;
+use crate::core::restart::Phase;
 use crate::support::logging::{Log, stdout};
-use crate::support::platform::{Signal, SignalKind, open_files, systemd};
+use crate::support::platform::{self, Signal, SignalKind, open_files, systemd};
 
 /// Exit code after an error, after a signal that ended the agent without a leave, or if shared values may be lost.
 const FAILURE: u8 = 1;
 /// Exit code after a leave, or if the node shut down by itself.
 const SUCCESS: u8 = 0;
+/// How long a peer has to confirm the shared values in a restart. Clients wait meanwhile.
+const VALUES_WAIT: Duration = Duration::from_secs(2);
+/// The same without a data directory, if the next agent may not receive the values of this one.
+const VOLATILE_VALUES_WAIT: Duration = Duration::from_secs(8);
 
 /// Runs an agent as `serf agent` does, until it ends. Returns the exit code: 0 if the node has left or shut down by
 /// itself, otherwise 1. It is also 1 if no peer has confirmed the shared values of an agent without a data directory.
@@ -42,7 +57,16 @@ const SUCCESS: u8 = 0;
 /// std::process::exit(serfdom_agent::run(&sources).into());
 /// ```
 pub fn run(sources: &Sources) -> u8 {
-    let code = run_blocking(sources).unwrap_or_else(|error| {
+    run_as(sources, None)
+}
+
+/// Like [`run`], for a program with the command line of `serf agent`. It also obeys `serf restart`.
+pub fn run_program(sources: &Sources) -> u8 {
+    run_as(sources, restart::program_path())
+}
+
+fn run_as(sources: &Sources, program: Option<PathBuf>) -> u8 {
+    let code = run_blocking(sources, program).unwrap_or_else(|error| {
         console::print(Error, error.to_string());
         FAILURE
     });
@@ -50,7 +74,10 @@ pub fn run(sources: &Sources) -> u8 {
     code
 }
 
-fn run_blocking(sources: &Sources) -> Result<u8, ProcessError> {
+fn run_blocking(sources: &Sources, program: Option<PathBuf>) -> Result<u8, ProcessError> {
+    let received = Received::take();
+    let program = program
+        .map(|found| received.header.as_ref().and_then(|header| header.program.clone()).unwrap_or(found));
     open_files::raise_limit();
     let log = Log::new(stdout::write);
     log::set_boxed_logger(Box::new(log.clone())).map_err(|_| ProcessError::LoggerInstalled)?;
@@ -60,7 +87,7 @@ fn run_blocking(sources: &Sources) -> Result<u8, ProcessError> {
     // One thread suffices: the node is a single task, and all other tasks do little.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(ProcessError::Runtime)?;
-    let result = runtime.block_on(run_agent(sources, &log));
+    let result = runtime.block_on(run_agent(sources, program, received, &log));
     // Does not wait for name lookups that are still running.
     runtime.shutdown_background();
 
@@ -72,14 +99,33 @@ fn run_blocking(sources: &Sources) -> Result<u8, ProcessError> {
     result
 }
 
-async fn run_agent(sources: &Sources, log: &Log) -> Result<u8, ProcessError> {
+async fn run_agent(
+    sources: &Sources,
+    program: Option<PathBuf>,
+    mut received: Received,
+    log: &Log,
+) -> Result<u8, ProcessError> {
+    // A restarted agent is a member already, so a signal must not end it at once.
+    let signals = received.header.as_ref().map(Signals::after_restart).transpose()?;
     let config = start::configure(sources, log)?;
-    let (agent, signals) = start::start(config, log).await?;
+    if let Some(problem) = &received.problem {
+        log::warn!(target: "agent", "starting without the state of the previous agent: {problem}");
+    }
+
+    let successor =
+        program.map(|program| Successor { program, sources: sources.clone(), place: Place::of(&config) });
+    received.inheritance.handover.take_if(|handover| !handover.is_for(&config));
+    let is_resumed = received.inheritance.handover.is_some();
+    let (agent, Signals { signals, restarts }) =
+        start::start(config, log, received.inheritance, signals).await?;
 
     let reloader = Reloader::new(sources, agent.config());
-    let mut process = Process { agent, signals, reloader, log: log.clone() };
-    let end = process.run_until_end().await;
-    Ok(process.stop(end).await)
+    let mut process = Process { agent, signals, restarts, reloader, successor, log: log.clone() };
+    Ok(match process.run_until_end(is_resumed).await {
+        End::Restart => process.restart().await,
+        End::Pause => process.pause().await,
+        end => process.stop(end).await,
+    })
 }
 
 /// How the agent ends.
@@ -90,20 +136,29 @@ enum End {
     Immediate(u8),
     /// No address of `start_join` has answered. The log stays hidden, because the message about that is complete.
     NotJoined,
+    /// It becomes the program on disk.
+    Restart,
+    /// It announces a pause and exits. The service manager starts the next agent.
+    Pause,
 }
 
 /// A running agent, and what signals affect.
 struct Process {
     agent: Agent,
     signals: Signal,
+    restarts: BoxStream<'static, ()>,
     reloader: Reloader,
+    /// `None` if the agent cannot replace itself.
+    successor: Option<Successor>,
     log: Log,
 }
 
 impl Process {
     /// Handles signals until the agent has to end. An operator need not wait for a join that cannot succeed.
-    async fn run_until_end(&mut self) -> End {
-        let mut first_join = Some(join_and_report(&self.agent, &self.log).boxed());
+    async fn run_until_end(&mut self, is_resumed: bool) -> End {
+        let mut restart =
+            self.successor.clone().map(|successor| successor.accept_request(&self.agent).boxed());
+        let mut first_join = Some(join_and_report(&self.agent, &self.log, is_resumed).boxed());
         let mut start_report: Option<BoxFuture<'static, ()>> = None;
         loop {
             tokio::select! {
@@ -127,6 +182,13 @@ impl Process {
                     StopReason::Left | StopReason::NodeClosed => End::Immediate(SUCCESS),
                     StopReason::JoinFailed => End::Immediate(FAILURE),
                 },
+                Some(()) = OptionFuture::from(restart.as_mut()) => return End::Restart,
+                Some(()) = self.restarts.next() => {
+                    console::print(Info, "Caught signal: alarm clock");
+                    if !self.agent.core().is_stopping() {
+                        return End::Pause;
+                    }
+                }
                 loaded = self.reloader.loaded() => self.reloader.apply(loaded, &mut self.agent, &self.log).await,
                 Some(signal) = self.signals.recv() => {
                     if let Some(end) = self.handle_signal(signal).await {
@@ -150,6 +212,59 @@ impl Process {
             }
             _ => Some(End::Immediate(FAILURE)),
         }
+    }
+
+    /// Becomes the program on disk. Returns the exit code if that fails.
+    async fn restart(mut self) -> u8 {
+        let Some(Successor { program, .. }) = self.successor else { return FAILURE };
+        self.log.release();
+        let core = self.agent.core().clone();
+        let mut suspended = Suspended::of(self.agent, VALUES_WAIT).await;
+
+        // The next agent obeys what has arrived meanwhile.
+        platform::restart::block_signals();
+        yield_now().await;
+        if core.is_stopping() {
+            suspended.header.add_signal(SignalKind::Interrupt);
+        }
+        suspended.header.must_pause = self.restarts.next().now_or_never().is_some();
+        while let Some(Some(signal)) = self.signals.recv().now_or_never() {
+            suspended.header.add_signal(signal);
+        }
+        self.log.close_syslog();
+        let error = restart::replace_process(&program, suspended);
+        console::print(Error, format!("Error: cannot restart: {error}"));
+        FAILURE
+    }
+
+    /// Leaves the agent's state with the service manager. That restarts the agent whatever the check finds.
+    async fn pause(self) -> u8 {
+        self.log.release();
+        let core = self.agent.core();
+        core.restarts().set_phase(Phase::Preparing);
+        match OptionFuture::from(self.successor.as_ref().map(|successor| successor.check(core))).await {
+            Some(Err(Objection::NeedsStop(reason))) => {
+                console::print(Info, format!("Stopping without a pause: {reason}"));
+                let leaves = self.reloader.signal_settings().leave_on_interrupt;
+                return self.stop(if leaves { End::Graceful } else { End::Immediate(SUCCESS) }).await;
+            }
+            Some(Err(objection)) => console::print(Error, format!("Error: {objection}")),
+            Some(Ok(_)) | None => {}
+        }
+
+        console::print(Info, "Pausing for a restart by the service manager...");
+        self.agent.handlers_idle().await;
+        let has_data_dir = self.agent.config().node.data_dir.is_some();
+        let values_wait = if has_data_dir { VALUES_WAIT } else { VOLATILE_VALUES_WAIT };
+        let mut suspended = Suspended::of(self.agent, values_wait).await;
+        let Err(error) = platform::restart::store(suspended.parcel()) else { return SUCCESS };
+
+        log::warn!(target: "agent", "the next agent starts without the state of this one: {error}");
+        if has_data_dir || suspended.has_confirmed_values {
+            return SUCCESS;
+        }
+        log::error!(target: "agent", "{}", NotHandedOver::Lost);
+        FAILURE
     }
 
     /// Stops the agent. Returns the exit code.
@@ -177,7 +292,7 @@ impl Process {
         let code = match end {
             End::Graceful => self.leave().await,
             End::Immediate(code) => code,
-            End::NotJoined => FAILURE,
+            End::NotJoined | End::Restart | End::Pause => FAILURE,
         };
 
         self.agent.shutdown_with_scripts(end_of_wait_for_scripts(&mut self.signals)).await;
@@ -201,10 +316,12 @@ impl Process {
     }
 }
 
-/// Joins `start_join`, and releases the log. Returns the addresses that have not answered.
+/// Joins `start_join`, and releases the log. Returns the addresses that have not answered. A resumed agent has its
+/// cluster, and goes on without an answer.
 fn join_and_report(
     agent: &Agent,
     log: &Log,
+    is_resumed: bool,
 ) -> impl Future<Output = Result<Vec<JoinFailure>, serfdom::Error>> + use<> {
     let config = agent.config();
     if !config.settings.start_join.is_empty() {
@@ -216,10 +333,15 @@ fn join_and_report(
     let log = log.clone();
     async move {
         let mut unreached = Vec::new();
-        if let Some(joined) = join.await? {
-            let count = joined.contacted.len();
-            console::print_detail(&format!("Join completed. Synced with {count} initial agents"));
-            unreached = joined.failed;
+        match join.await {
+            Ok(Some(joined)) => {
+                let count = joined.contacted.len();
+                console::print_detail(&format!("Join completed. Synced with {count} initial agents"));
+                unreached = joined.failed;
+            }
+            Ok(None) => {}
+            Err(serfdom::Error::NotJoined(failures)) if is_resumed => unreached = failures.0,
+            Err(error) => return Err(error),
         }
 
         if !is_log_json {

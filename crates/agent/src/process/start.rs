@@ -3,18 +3,21 @@
 use std::io::{self, Write};
 use std::pin::pin;
 
+use futures_util::stream::{self, BoxStream, StreamExt};
 use log::Level::Info;
 use tokio::task::spawn_blocking;
 
 use super::banner::banner;
 use super::console;
+use super::handover::Header;
 use crate::agent::Agent;
 use crate::agent::error::StartError;
+use crate::agent::restart::Inheritance;
 use crate::agent::starting::{Bound, Starting};
 use crate::config::{self, Config, HostNames, Kind, Loaded, Sources};
 use crate::support::logging::syslog::{self, Syslog, SyslogError};
 use crate::support::logging::{Log, format, stdout};
-use crate::support::platform::{Signal, SignalKind, listen_for, reaper};
+use crate::support::platform::{Signal, SignalKind, listen_for, reaper, restart};
 use crate::telemetry::Telemetry;
 
 /// Why the process ends before its agent runs. The text is the message for the operator.
@@ -69,12 +72,47 @@ fn check(loaded: &Loaded) -> Result<(), ProcessError> {
     }
 }
 
+/// The signals that end or reload an agent, and those that announce a restart.
+pub(super) struct Signals {
+    pub(super) signals: Signal,
+    pub(super) restarts: BoxStream<'static, ()>,
+}
+
+impl Signals {
+    fn listen() -> Result<Self, ProcessError> {
+        let listen = || {
+            // The dump of the metrics gets its listener later. Until then, this one keeps the signal harmless.
+            listen_for(SignalKind::DumpMetrics)?;
+            Ok(Self { signals: Signal::listen_for_agent()?, restarts: restart::signals()? })
+        };
+        let listening = listen().map_err(ProcessError::Signals);
+        restart::unblock_signals();
+        listening
+    }
+
+    /// Begins with the signals and the children that the previous agent has left.
+    pub(super) fn after_restart(header: &Header) -> Result<Self, ProcessError> {
+        let mut listening = Self::listen()?;
+        header.signals().for_each(|signal| listening.signals.put_back(signal));
+        if header.must_pause {
+            listening.restarts = stream::iter([()]).chain(listening.restarts).boxed();
+        }
+        reaper::reap_inherited().map_err(ProcessError::Signals)?;
+        Ok(listening)
+    }
+}
+
 /// Starts the agent, and prints its banner. Also returns the signals that have arrived or will arrive.
-pub(super) async fn start(config: Config, log: &Log) -> Result<(Agent, Signal), ProcessError> {
-    let starting = Starting::bind(config, Some(log.clone())).await?;
+pub(super) async fn start(
+    config: Config,
+    log: &Log,
+    inheritance: Inheritance,
+    signals: Option<Signals>,
+) -> Result<(Agent, Signals), ProcessError> {
+    let starting = Starting::bind(config, Some(log.clone()), inheritance).await?;
 
     // Until here a signal ends the process at once, even during a name lookup. Only process 1 does not receive it.
-    let mut signals = Signal::listen_for_agent().map_err(ProcessError::Signals)?;
+    let mut signals = signals.map_or_else(Signals::listen, Ok)?;
     let dumps = listen_for(SignalKind::DumpMetrics).map_err(ProcessError::Signals)?;
     reaper::start().map_err(ProcessError::Signals)?;
     tokio::spawn(dump_metrics(dumps, starting.telemetry().clone()));
@@ -83,7 +121,7 @@ pub(super) async fn start(config: Config, log: &Log) -> Result<(Agent, Signal), 
     // errors of the start.
     let agent = if starting.has_checks() {
         print_banner(starting.bound())?;
-        wait_for_checks(&starting, &mut signals).await;
+        wait_for_checks(&starting, &mut signals.signals).await;
         starting.run(|_| Ok(())).await?
     } else {
         starting.run(print_banner).await?

@@ -4,6 +4,7 @@ pub(crate) mod exposure;
 pub(crate) mod files;
 pub(crate) mod hints;
 pub(crate) mod json;
+pub(crate) mod kept_sockets;
 pub(crate) mod logging;
 pub(crate) mod platform;
 pub(crate) mod shell;

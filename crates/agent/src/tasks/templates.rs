@@ -19,7 +19,7 @@ use crate::telemetry::Telemetry;
 use crate::templates::{Outcome, Template, TemplateError, TemplateSettings, follow};
 
 const TARGET: &str = "agent.template";
-/// How long an agent that stops waits for updates that have begun. The systemd unit allows 60 s for the whole stop.
+/// How long an agent that stops waits for updates that have begun. The systemd unit allows 90 s for the whole stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One lock for each file, by its path.
@@ -108,10 +108,11 @@ impl TemplateRunner {
     }
 
     /// Waits for updates that have begun. Call it after [`Self::stop`].
-    pub(crate) async fn finish(mut self) {
+    pub(crate) async fn finish(&mut self) {
         let all_ended = async { while self.tasks.join_next().await.is_some() {} };
         if timeout(SHUTDOWN_TIMEOUT, all_ended).await.is_err() {
             log::warn!(target: TARGET, "shutting down: killed an unfinished update; the next start repeats it");
+            self.tasks.abort_all();
         }
     }
 

@@ -1,4 +1,5 @@
-//! What Serfdom's agent has beyond HashiCorp's: shared values, services, checks, key rotation and the results of queries.
+//! What Serfdom's agent has beyond HashiCorp's: shared values, services, checks, key rotation, maintenance and the results
+//! of queries.
 //!
 //! Each function sends a call through a [`Client`](crate::Client). HashiCorp's agent has no calls: the error is then
 //! [`CallError::Unsupported`], and the connection stays open.
@@ -30,6 +31,7 @@
 mod call;
 pub mod health;
 pub mod keys;
+pub mod maintenance;
 pub mod members;
 pub mod queries;
 pub mod services;

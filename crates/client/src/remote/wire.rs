@@ -15,6 +15,11 @@ pub mod name {
     pub const KEYS_ROTATE: &str = "keys-rotate";
     pub const KEYS_WAIT: &str = "keys-wait";
 
+    pub const MAINTENANCE_STATUS: &str = "maintenance-status";
+    pub const MAINTENANCE_RESTART: &str = "maintenance-restart";
+    pub const MAINTENANCE_DRAIN: &str = "maintenance-drain";
+    pub const MAINTENANCE_VERSIONS: &str = "maintenance-versions";
+
     pub const QUERIES_WATCH: &str = "queries-watch";
     pub const QUERIES_PROGRESS: &str = "queries-progress";
     pub const QUERIES_TEST: &str = "queries-test";
@@ -55,6 +60,40 @@ pub mod name {
 
 /// How long a member waits for its handlers in [`name::QUERIES_PROGRESS`]. Short calls notice a restart of its agent.
 pub const PROGRESS_WAIT: Duration = Duration::from_secs(1);
+
+/// How long an agent waits for a member in [`name::MAINTENANCE_STATUS`]. It is short, because a restart can cut the call.
+pub const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for [`name::MAINTENANCE_RESTART`]. The member checks its program and its configuration for up to 30 s.
+pub const RESTART_TIMEOUT: Duration = Duration::from_secs(35);
+/// The same for [`name::MAINTENANCE_DRAIN`]. The member writes its files, and waits until its tags have spread.
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The start of the text with which an agent rejects a call that it does not have.
+pub const UNKNOWN_CALL: &str = "this agent does not have the call";
+
+/// The body of a call for the maintenance of a member. The member receives the same name, and `body`.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct MaintenanceCall<T> {
+    /// `None` for the agent itself.
+    pub member: Option<String>,
+    pub body: T,
+}
+
+/// What a member receives in [`name::MAINTENANCE_RESTART`].
+#[derive(Debug, Deserialize, Serialize)]
+pub struct RestartRequest {
+    /// The run to replace.
+    pub run_id: u64,
+}
+
+/// What a member receives in [`name::MAINTENANCE_DRAIN`].
+#[derive(Debug, Deserialize, Serialize)]
+pub struct MemberDrain {
+    /// The ID of a service, or `None` for the node.
+    pub service: Option<String>,
+    pub drained: bool,
+    pub reason: String,
+}
 
 /// The body of [`name::KEYS_WAIT`].
 #[derive(Debug, Deserialize, Serialize)]

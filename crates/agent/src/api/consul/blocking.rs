@@ -206,6 +206,8 @@ impl<'a> OpenQuery<'a> {
             // The client has gone, or has only closed its sending side and still reads the answer.
             () = cx.client.input_ended() => {}
             () = sleep(limit) => {}
+            // The client repeats its query, and the next agent takes it.
+            () = cx.core().restarts().closing() => {}
         }
         Ok(())
     }

@@ -27,6 +27,7 @@ use super::connection_limit::{ConnectionLimit, Limits};
 use super::http::{BoundListener, HttpServer};
 use super::listen_error::ListenError;
 use crate::core::Core;
+use crate::support::kept_sockets::KeptSockets;
 
 /// Maximum number of connections. Prometheus holds one open for each service.
 const CONNECTIONS_MAX: usize = 16_384;
@@ -53,9 +54,9 @@ struct AllResults {
     values: Results<kv::Values>,
 }
 
-pub(crate) async fn bind(address: SocketAddr) -> Result<BoundListener, ListenError> {
+pub(crate) async fn bind(address: SocketAddr, kept: &mut KeptSockets) -> Result<BoundListener, ListenError> {
     let remedy = "stop Consul on this machine, or set another address with -consul-addr or 'consul_addr'";
-    BoundListener::bind_as("Consul", address, remedy).await
+    BoundListener::bind_as("Consul", address, remedy, kept).await
 }
 
 /// Starts to accept clients. They must send `token`, unless it is empty.

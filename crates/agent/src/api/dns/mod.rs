@@ -22,9 +22,10 @@ use std::time::{Duration, Instant};
 use domain::base::iana::Rcode;
 use domain::base::{Header, Name};
 use serfdom_proto::swim::Rng;
+use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, MutexGuard, oneshot};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
 
@@ -33,9 +34,10 @@ use self::response_limit::ResponseLimit;
 use self::zone::Zone;
 use super::connection_limit::{Limits, Slot};
 use super::listen_error::ListenError;
-use super::server::{Accepted, ERROR_PAUSE, Protocol, Server};
+use super::server::{Accepted, ERROR_PAUSE, Protocol, Server, listen};
 use crate::core::Core;
 use crate::model::catalog;
+use crate::support::kept_sockets::{self, KeptSockets};
 use crate::support::logging::log_limiter::LogLimiter;
 use crate::support::platform::concerns_one_datagram;
 use crate::support::text::os_error;
@@ -53,6 +55,11 @@ const DISTANCE_LIFETIME: Duration = Duration::from_secs(1);
 /// After this many bytes of UDP responses, the node runs before the next query is read.
 const BURST_MAX: usize = 32 << 10;
 
+/// The queries that arrive during a restart wait in this many bytes.
+const RECEIVE_BUFFER: usize = 4 << 20;
+/// How long the server waits at its end for the response in progress.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
+
 /// The sockets of a server that has not started yet.
 pub(crate) struct BoundSockets {
     address: SocketAddr,
@@ -63,11 +70,15 @@ pub(crate) struct BoundSockets {
 
 impl BoundSockets {
     /// Binds UDP and TCP at one address, for the names below `domain`.
-    pub(crate) async fn bind(address: SocketAddr, domain: &str) -> Result<Self, ListenError> {
+    pub(crate) async fn bind(
+        address: SocketAddr,
+        domain: &str,
+        kept: &mut KeptSockets,
+    ) -> Result<Self, ListenError> {
         let mut attempts_left = if address.port() == 0 { BIND_ATTEMPTS } else { 1 };
         loop {
             attempts_left -= 1;
-            let source = match Self::try_bind(address, domain).await {
+            let source = match Self::try_bind(address, domain, kept).await {
                 Ok(sockets) => return Ok(sockets),
                 Err(_) if attempts_left > 0 => continue,
                 Err(error) => error,
@@ -82,11 +93,20 @@ impl BoundSockets {
         }
     }
 
-    async fn try_bind(address: SocketAddr, domain: &str) -> io::Result<Self> {
+    async fn try_bind(configured: SocketAddr, domain: &str, kept: &mut KeptSockets) -> io::Result<Self> {
         let apex = domain.to_ascii_lowercase().parse().map_err(io::Error::other)?;
-        let tcp = TcpListener::bind(address).await?;
+        let tcp = listen("DNS", configured, kept).await?;
         let address = tcp.local_addr()?;
-        let udp = udp::bind(address).await?;
+
+        let name = kept_sockets::name("DNS udp", configured);
+        let udp = match kept.take(&name) {
+            Some(socket) => UdpSocket::from_std(socket.into()),
+            None => udp::bind(address).await,
+        };
+        let udp = udp.inspect_err(|_| drop(kept.take(&kept_sockets::name("DNS", configured))))?;
+        // The system may grant less.
+        let _ = SockRef::from(&udp).set_recv_buffer_size(RECEIVE_BUFFER);
+        kept.keep(name, || SockRef::from(&udp).try_clone())?;
         Ok(Self { address, apex, udp, tcp })
     }
 
@@ -99,6 +119,8 @@ impl BoundSockets {
 /// The running server. Dropping it closes its sockets.
 pub(crate) struct DnsServer {
     udp: JoinSet<()>,
+    /// Dropping it ends that task between two queries.
+    is_open: oneshot::Sender<()>,
     tcp: Server,
 }
 
@@ -115,11 +137,18 @@ impl DnsServer {
         let responder = Arc::new(Responder { core, log, state: Mutex::new(state) });
 
         let mut udp = JoinSet::new();
-        udp.spawn(responder.clone().serve_udp(sockets.udp, sockets.address.ip()));
-        Self { udp, tcp: Server::start(responder, sockets.tcp) }
+        let (is_open, closed) = oneshot::channel();
+        udp.spawn(responder.clone().serve_udp(sockets.udp, sockets.address.ip(), closed));
+        Self { udp, is_open, tcp: Server::start(responder, sockets.tcp) }
+    }
+
+    pub(crate) fn stop_accepting(&self) {
+        self.tcp.stop_accepting();
     }
 
     pub(crate) async fn close(mut self) {
+        drop(self.is_open);
+        let _ = timeout(CLOSE_TIMEOUT, self.udp.join_next()).await;
         self.udp.shutdown().await;
         self.tcp.close().await;
     }
@@ -172,13 +201,18 @@ impl Protocol for Responder {
 }
 
 impl Responder {
-    async fn serve_udp(self: Arc<Self>, socket: UdpSocket, bound: IpAddr) {
+    async fn serve_udp(self: Arc<Self>, socket: UdpSocket, bound: IpAddr, mut closed: oneshot::Receiver<()>) {
         let mut limit = ResponseLimit::new(Instant::now());
         let mut buffer = [0; QUERY_MAX];
         let mut sent = 0;
 
         loop {
-            let received = match udp::receive(&socket, &mut buffer).await {
+            let received = tokio::select! {
+                biased;
+                _ = &mut closed => return,
+                received = udp::receive(&socket, &mut buffer) => received,
+            };
+            let received = match received {
                 Ok(received) => received,
                 Err(error) if concerns_one_datagram(&error) => continue,
                 Err(error) => {

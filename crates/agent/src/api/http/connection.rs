@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
+use futures_util::TryFutureExt;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::{Request, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
@@ -188,7 +190,13 @@ impl Client {
         let respond = service_fn(|mut request: Request<Incoming>| {
             has_sent_request.store(true, Relaxed);
             request.extensions_mut().insert(self.clone());
-            self.api.router.clone().call(request)
+            self.api.router.clone().call(request).map_ok(|mut response| {
+                // A client that reuses the connection could send a request just when it closes.
+                if self.core().restarts().is_closing() {
+                    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                response
+            })
         });
 
         let mut http = http1::Builder::new();

@@ -140,12 +140,12 @@ async fn report(cx: &Context, id: String, check: Option<String>, result: Result<
 }
 
 #[derive(Serialize, ToSchema)]
-struct Drain {
+pub(super) struct Drain {
     /// The state after the request.
-    drained: bool,
+    pub(super) drained: bool,
     /// A text for the operator, such as that a restart of the agent undoes the change.
     #[serde(skip_serializing_if = "Option::is_none")]
-    warning: Option<String>,
+    pub(super) warning: Option<String>,
 }
 
 /// A body such as `{"drained": false}` would otherwise be ignored, and have the opposite effect.
@@ -267,7 +267,7 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
 }
 
 /// Some clients always send a body, so an empty object counts as none.
-fn require_empty(body: &[u8], remedy: &str) -> ApiResult<()> {
+pub(super) fn require_empty(body: &[u8], remedy: &str) -> ApiResult<()> {
     match body.trim_ascii() {
         b"" | b"{}" => Ok(()),
         _ => Err(bad_request(format!("this request takes no body; {remedy}"))),

@@ -65,6 +65,9 @@ struct Members {
 struct ListedMember {
     #[serde(flatten)]
     member: MemberDocument,
+    /// The version of Serfdom that its agent runs. It is absent for HashiCorp's agents and embedded nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
     /// Whether several members cannot reach it, or it is flapping. Its status is still `alive` or `leaving`.
     unreachable: bool,
     /// When the status or the reachability last changed on this agent.
@@ -83,6 +86,7 @@ impl ListedMember {
     fn of((member, condition): &(Member, Condition)) -> Self {
         Self {
             member: MemberDocument::of_member(member),
+            version: member.agent_version(),
             unreachable: condition.is_unreachable,
             since: rfc3339(condition.since),
             cause: condition.cause.as_str(),
@@ -94,8 +98,8 @@ impl ListedMember {
 
 /// List members
 ///
-/// Returns the document of `serf members -format=json`, with the time and the reason of each state. An empty list is
-/// `[]`, not `null`.
+/// Returns the document of `serf members -format=json`, with the version of each agent, and the time and the reason of
+/// each state. An empty list is `[]`, not `null`.
 #[utoipa::path(get, path = "/v1/members", params(Filter),
     responses((status = 200, description = "The members, sorted by name.", body = Members)))]
 pub(super) async fn members(cx: Context, Query(filter): Query<Filter>) -> ApiResult {

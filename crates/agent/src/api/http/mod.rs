@@ -9,6 +9,7 @@ pub(super) mod error;
 mod events;
 mod history;
 mod local;
+mod maintenance;
 mod members;
 mod page;
 mod parameters;
@@ -33,8 +34,9 @@ use self::connection::Api;
 pub(crate) use self::connection::CONNECTIONS_MAX;
 use super::connection_limit::ConnectionLimit;
 use super::listen_error::ListenError;
-use super::server::{Protocol, Server};
+use super::server::{Protocol, Server, listen};
 use crate::core::Core;
+use crate::support::kept_sockets::KeptSockets;
 
 /// At shutdown, responses in progress have this long to complete.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -46,9 +48,9 @@ pub(crate) struct BoundListener {
 }
 
 impl BoundListener {
-    pub(crate) async fn bind(address: SocketAddr) -> Result<Self, ListenError> {
+    pub(crate) async fn bind(address: SocketAddr, kept: &mut KeptSockets) -> Result<Self, ListenError> {
         let remedy = "set another address with -http-addr or 'http_addr', or remove the setting to disable the HTTP API";
-        Self::bind_as("HTTP", address, remedy).await
+        Self::bind_as("HTTP", address, remedy, kept).await
     }
 
     /// Binds the address of another API. `server` and `remedy` are for the error.
@@ -56,11 +58,12 @@ impl BoundListener {
         server: &'static str,
         address: SocketAddr,
         remedy: &str,
+        kept: &mut KeptSockets,
     ) -> Result<Self, ListenError> {
         let error =
             |source| ListenError { server, address: format!("tcp {address}"), source, remedy: remedy.into() };
 
-        let listener = TcpListener::bind(address).await.map_err(error)?;
+        let listener = listen(server, address, kept).await.map_err(error)?;
         let address = listener.local_addr().map_err(error)?;
         Ok(Self { listener, address })
     }
@@ -104,11 +107,15 @@ impl HttpServer {
         Self { api: api.clone(), server: Server::start(api, listener) }
     }
 
-    /// Closes the listener, and waits for responses in progress. Call it after the node has stopped.
+    /// Closes the listener, and waits for responses in progress. Streams end only with the node.
     pub(crate) async fn finish(&self) {
-        self.server.stop_accepting();
+        self.stop_accepting();
         let Some(connections) = self.api.shutdown().take() else { return };
         let _ = timeout(SHUTDOWN_TIMEOUT, connections.shutdown()).await;
+    }
+
+    pub(crate) fn stop_accepting(&self) {
+        self.server.stop_accepting();
     }
 
     pub(crate) async fn close(self) {

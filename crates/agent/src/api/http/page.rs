@@ -27,6 +27,7 @@ const FILES: &[(&str, &str)] = embed![
     "cluster.js",
     "connection.js",
     "dom.js",
+    "drain.js",
     "forms.js",
     "frame.js",
     "main.js",

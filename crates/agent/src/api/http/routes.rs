@@ -21,7 +21,8 @@ use super::auth::AuthError;
 use super::connection::Context;
 use super::error::{ApiError, ApiResult, ErrorDocument, bad_request, error_document};
 use super::{
-    deprecated, events, history, local, members, page, queries, service_discovery, services, status, values,
+    deprecated, events, history, local, maintenance, members, page, queries, service_discovery, services,
+    status, values,
 };
 use crate::api::WRONG_TOKEN_DELAY;
 use crate::support::text::{printable, quote};
@@ -66,6 +67,7 @@ pub(super) fn router() -> Router {
         .routes(routes!(service_discovery::traefik::traefik_services))
         .routes(routes!(service_discovery::render))
         .merge(local::routes())
+        .merge(maintenance::routes())
         .merge(values::routes())
         .routes(routes!(status::scrape_metrics))
         .routes(routes!(deprecated::deprecated_event))

@@ -1,6 +1,8 @@
 //! The services of the cluster, and the stream of their changes.
 
+use std::iter;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::response::sse;
 use axum::{Json, extract::Path, http::StatusCode};
@@ -11,6 +13,7 @@ use serde::Deserialize;
 use serfdom::proto::serf::Readiness;
 use serfdom_client::remote::services::{ChangeDocument, InstanceDocument, Selection, ServiceDocument};
 use tokio::task::{coop::consume_budget, spawn_blocking};
+use tokio::time::timeout;
 use utoipa::IntoParams;
 
 use super::auth::Auth;
@@ -23,6 +26,9 @@ use crate::core::catalog::LiveCatalog;
 use crate::model::catalog::Catalog;
 use crate::model::changes::ChangeTracker;
 use crate::model::selection::{Errors, require_known, selected_instances, selected_services};
+
+/// How often a stream reads an incomplete catalog. It can become complete at a deadline, without a change.
+const INCOMPLETE_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -93,6 +99,7 @@ pub(super) struct ChangeFilter {
 ///
 /// Sends server-sent events until the client disconnects or the agent exits: `added` for each current instance, then
 /// `synced`, then `added`, `changed` and `removed`. A slow client skips states, but always receives the latest one.
+/// Until the agent has all members and services, the stream has only comments.
 #[utoipa::path(get, path = "/v1/service-changes", params(ChangeFilter), responses((status = 200,
     description = "An endless stream of changes.", body = ChangeDocument, content_type = "text/event-stream")))]
 pub(super) async fn stream_service_changes(cx: Context, Query(filter): Query<ChangeFilter>) -> ApiResult {
@@ -100,14 +107,19 @@ pub(super) async fn stream_service_changes(cx: Context, Query(filter): Query<Cha
     let live = cx.core().catalog().clone();
 
     let next_change = live.next_change().boxed();
-    let catalog = catalog_with_services(&cx).await?;
+    let catalog = live.current().await;
     let active = cx.slot.hold(Resource::EventStream).map_err(try_later)?;
 
     let tracker = ChangeTracker::new(selection, errors_for(&cx));
-    let follower = Follower { live, next_change, tracker };
-    let (current, follower) =
-        follower.advance(catalog).await.ok_or_else(|| try_later("the agent is busy"))?;
+    let follower = Follower { live, next_change, tracker, is_synced: false };
 
+    // The status is 200 also while the agent starts or stops: an `EventSource` does not reconnect after another one.
+    let first = if catalog.is_complete() {
+        follower.advance(catalog).await
+    } else {
+        Some((Box::new(iter::empty::<ChangeDocument>()) as Changes, follower))
+    };
+    let Some((current, follower)) = first else { return Ok(event_stream(stream::empty(), active)) };
     Ok(event_stream(probed(events(current, follower), cx.socket.clone()), active))
 }
 
@@ -119,17 +131,23 @@ struct Follower {
     /// Completes at the first change that the tracker may not have.
     next_change: BoxFuture<'static, Result<(), serfdom::Error>>,
     tracker: ChangeTracker,
+    /// Whether the stream has had a complete catalog.
+    is_synced: bool,
 }
 
 impl Follower {
     /// Waits for the next complete catalog. `None` when the node has shut down.
     async fn next(mut self) -> Option<(Changes, Self)> {
         loop {
-            self.next_change.await.ok()?;
+            if self.is_synced {
+                self.next_change.await.ok()?;
+            } else if let Ok(change) = timeout(INCOMPLETE_INTERVAL, self.next_change).await {
+                change.ok()?;
+            }
             self.next_change = self.live.next_change().boxed();
 
             let catalog = self.live.current().await;
-            if catalog.is_complete() && !self.tracker.is_at(&catalog) {
+            if catalog.is_complete() && !(self.is_synced && self.tracker.is_at(&catalog)) {
                 return self.advance(catalog).await;
             }
         }
@@ -137,12 +155,16 @@ impl Follower {
 
     /// Runs on another thread, because all members of a large cluster can change at once.
     async fn advance(mut self, catalog: Arc<Catalog>) -> Option<(Changes, Self)> {
-        spawn_blocking(move || (Box::new(self.tracker.advance(catalog)) as Changes, self)).await.ok()
+        let synced = (!self.is_synced).then(ChangeDocument::synced);
+        self.is_synced = true;
+
+        let advance = move || (Box::new(self.tracker.advance(catalog).chain(synced)) as Changes, self);
+        spawn_blocking(advance).await.ok()
     }
 }
 
 fn events(current: Changes, follower: Follower) -> impl Stream<Item = sse::Event> {
-    let first = stream::iter(current.chain([ChangeDocument::synced()]));
+    let first = stream::iter(current);
     let later = stream::unfold(follower, Follower::next).flat_map(stream::iter);
 
     first.chain(later).then(|change| async move {

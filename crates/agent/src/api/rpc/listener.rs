@@ -17,6 +17,7 @@ use crate::api::listen_error::ListenError;
 use crate::api::server::{Accepted, Listener};
 use crate::config::RpcAddress;
 use crate::support::hints::for_bind;
+use crate::support::kept_sockets::{self, KeptSockets};
 use crate::support::platform::SocketError;
 use crate::support::platform::socket::{self, SocketFile, UnixListener};
 
@@ -41,6 +42,14 @@ fn unix_error(path: &Path, error: SocketError) -> ListenError {
     ListenError { server: "RPC", address: format!("unix {}", path.display()), source: error.source, remedy }
 }
 
+/// The name under which the listener is kept.
+pub(crate) fn socket_name(address: &RpcAddress) -> String {
+    match address {
+        RpcAddress::Tcp(address) => kept_sockets::name("RPC", address),
+        RpcAddress::Unix(path) => kept_sockets::name("RPC unix", path.display()),
+    }
+}
+
 /// A bound address at which no client is accepted yet.
 #[derive(Debug)]
 pub(crate) enum BoundListener {
@@ -52,24 +61,39 @@ pub(crate) enum BoundListener {
 
 impl BoundListener {
     /// Binds the address. Replaces a Unix socket that has no listener any more.
-    pub(crate) fn bind(address: &RpcAddress) -> Result<Self, ListenError> {
+    pub(crate) fn bind(address: &RpcAddress, kept: &mut KeptSockets) -> Result<Self, ListenError> {
+        let name = socket_name(address);
+        let inherited = kept.take(&name);
         match address {
-            RpcAddress::Tcp(address) => Self::bind_tcp(*address).map_err(|error| tcp_error(*address, error)),
-            RpcAddress::Unix(path) => match socket::bind(path, BACKLOG) {
-                Ok((listener, file)) => Ok(Self::Unix(listener, file)),
-                Err(error) => Err(unix_error(path, error)),
-            },
+            RpcAddress::Tcp(address) => {
+                let bind = || {
+                    let socket = match inherited {
+                        Some(socket) => TcpSocket::from_std_stream(socket.into()),
+                        None => Self::bind_tcp(*address)?,
+                    };
+                    kept.keep(name, || SockRef::from(&socket).try_clone())?;
+                    let bound = socket.local_addr()?;
+                    Ok(Self::Tcp(socket, bound))
+                };
+                bind().map_err(|error| tcp_error(*address, error))
+            }
+            RpcAddress::Unix(path) => {
+                let adopted = inherited.and_then(|inherited| socket::adopt(path, inherited));
+                let bound = adopted.map_or_else(|| socket::bind(path, BACKLOG), Ok);
+                let (listener, file) = bound.map_err(|error| unix_error(path, error))?;
+                kept.keep(name, || socket::copy(&listener))
+                    .map_err(|source| unix_error(path, SocketError { source, remedy: None }))?;
+                Ok(Self::Unix(listener, file))
+            }
         }
     }
 
-    fn bind_tcp(address: SocketAddr) -> io::Result<Self> {
+    fn bind_tcp(address: SocketAddr) -> io::Result<TcpSocket> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         // On Windows, this option would let another program take the port from the agent.
         socket.set_reuseaddr(cfg!(unix))?;
         socket.bind(address)?;
-
-        let bound = socket.local_addr()?;
-        Ok(Self::Tcp(socket, bound))
+        Ok(socket)
     }
 
     /// The address with the actual port. `None` for a Unix socket.

@@ -11,6 +11,7 @@ mod records;
 mod session;
 mod streams;
 
+use std::mem::ManuallyDrop;
 use std::sync::Arc;
 
 use log::Level;
@@ -33,7 +34,7 @@ pub(crate) const CONNECTIONS_MAX: usize = 512;
 /// The running server. Dropping it closes all connections, and removes the file of a Unix socket.
 pub(crate) struct RpcServer {
     server: Server,
-    _socket_file: Option<SocketFile>,
+    socket_file: Option<SocketFile>,
 }
 
 impl RpcServer {
@@ -47,7 +48,13 @@ impl RpcServer {
         };
         let shared = Shared { core, token: token.into(), member_list: MemberListCache::default(), errors };
 
-        Ok(Self { server: Server::start(Arc::new(shared), listener), _socket_file: socket_file })
+        Ok(Self { server: Server::start(Arc::new(shared), listener), socket_file })
+    }
+
+    /// Leaves new clients, and the file of a Unix socket, to the next process.
+    pub(crate) fn stop_accepting(&mut self) {
+        self.server.stop_accepting();
+        let _ = self.socket_file.take().map(ManuallyDrop::new);
     }
 
     pub(crate) async fn close(self) {

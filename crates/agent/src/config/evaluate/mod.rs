@@ -78,6 +78,7 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
         dns_addr: listeners.dns,
         consul_addr: listeners.consul,
         consul_datacenter,
+        disable_remote_maintenance: collector.values().get("disable_remote_maintenance"),
         checks,
         services,
         templates,

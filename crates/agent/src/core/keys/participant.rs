@@ -16,6 +16,7 @@ use super::envelope::{Envelope, KeyPair, PublicKey};
 use super::exclusion_file::{Exclusion, ExclusionFile, ReadError};
 use super::faults::NAMED_MAX;
 use crate::config::Config;
+use crate::history::History;
 use crate::support::files::FileError;
 use crate::support::text::{list, logged_name};
 
@@ -128,6 +129,10 @@ impl Participant {
         self.state.get_mut().incomplete().is_some()
     }
 
+    pub(super) fn has_session(&self) -> bool {
+        self.state.try_lock().map_or(true, |state| state.session.is_some())
+    }
+
     pub(super) async fn check(
         &self,
         serf: &Serf,
@@ -176,7 +181,7 @@ impl Participant {
         Ok(id)
     }
 
-    pub(super) async fn apply(&self, serf: &Serf, order: Order) -> Result<(), Rejection> {
+    pub(super) async fn apply(&self, serf: &Serf, history: &History, order: Order) -> Result<(), Rejection> {
         let mut state = self.state.lock().await;
         let session = state.session.as_mut().filter(|session| session.id == order.session);
         let session = session.ok_or(Rejection::NoSession)?;
@@ -184,7 +189,12 @@ impl Participant {
         match order.action {
             Action::Install(envelope) => session.install(serf, envelope).await,
             Action::Use => session.make_primary(serf).await,
-            Action::Remove => session.remove_others(serf).await,
+            Action::Remove => {
+                session.remove_others(serf).await?;
+                // The prune of another agent can arrive before the order for this one.
+                history.set_excluded(&session.excluded);
+                Ok(())
+            }
             Action::Prune => session.prune(serf).await,
             Action::End => {
                 // Gossip that was under way at the first prune can have brought a member back.
@@ -193,6 +203,7 @@ impl Participant {
                 let excluded = session.excluded.clone();
                 state.store(Exclusion { excluded: excluded.clone(), is_complete: true }).await?;
                 state.session = None;
+                history.set_excluded(&BTreeSet::new());
                 serf.keys().set_locked(false).await?;
                 log::info!(target: "agent", "key replaced without {}", shown(&excluded));
                 Ok(())

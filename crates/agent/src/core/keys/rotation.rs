@@ -17,6 +17,7 @@ use super::envelope::PublicKey;
 use super::faults::Faults;
 use super::participant::{Action, Order, Participant, Readiness, Rejection};
 use super::plan::Plan;
+use crate::history::History;
 use crate::support::text::logged_name;
 
 /// The length of a new key in bytes. It selects AES-256.
@@ -40,6 +41,7 @@ pub(crate) enum RotationError {
 pub(crate) struct Rotations {
     serf: Serf,
     participant: Participant,
+    history: History,
     latest: Arc<watch::Sender<Latest>>,
 }
 
@@ -49,12 +51,17 @@ struct Latest {
 }
 
 impl Rotations {
-    pub(crate) fn new(serf: &Serf, participant: Participant) -> Self {
+    pub(crate) fn new(serf: &Serf, participant: Participant, history: History) -> Self {
         let mut progress = Progress::default();
         progress.has_ended = true;
 
         let latest = watch::Sender::new(Latest { options: Options::default(), progress });
-        Self { serf: serf.clone(), participant, latest: Arc::new(latest) }
+        Self { serf: serf.clone(), participant, history, latest: Arc::new(latest) }
+    }
+
+    /// Whether this agent runs a rotation, or takes part in one.
+    pub(crate) fn is_under_way(&self) -> bool {
+        !self.latest.borrow().progress.has_ended || self.participant.has_session()
     }
 
     /// Starts a rotation, or returns the running one if it has the same options.
@@ -104,7 +111,7 @@ impl Rotations {
 
     /// Takes one step of that session.
     pub(crate) async fn apply(&self, order: Order) -> Result<(), Rejection> {
-        self.participant.apply(&self.serf, order).await
+        self.participant.apply(&self.serf, &self.history, order).await
     }
 }
 

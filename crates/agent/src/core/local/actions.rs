@@ -33,6 +33,7 @@ pub(super) enum Target {
     ServicesFile,
     TagsFile,
     DrainFile,
+    LastReportFile,
     /// It precedes the tags: after longer tags, the node may be unable to withdraw its services.
     MemberState,
     Tags,
@@ -45,6 +46,8 @@ pub(super) enum Write {
     TagsFile(Tags),
     /// Whether the file must exist.
     DrainFile(bool),
+    /// The file takes the time of the write.
+    LastReportFile,
     MemberState(Records),
     Tags(Tags),
 }
@@ -68,6 +71,8 @@ pub(super) struct Effects {
     pub(super) unannounced: BTreeSet<String>,
     /// The IDs of the services whose stored state may have changed.
     pub(super) unsaved: BTreeSet<String>,
+    /// Whether a `ttl` has begun anew, by a report or with a new check.
+    pub(super) renews_ttl: bool,
     /// The checks to start and to stop.
     pub(super) checks: Vec<Action>,
 }
@@ -89,6 +94,7 @@ impl Write {
             Self::ServicesFile(_) => Target::ServicesFile,
             Self::TagsFile(_) => Target::TagsFile,
             Self::DrainFile(_) => Target::DrainFile,
+            Self::LastReportFile => Target::LastReportFile,
             Self::MemberState(_) => Target::MemberState,
             Self::Tags(_) => Target::Tags,
         }

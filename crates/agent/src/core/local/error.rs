@@ -86,13 +86,17 @@ pub(crate) enum InvalidChange {
     OtherFormat(String),
 }
 
-/// A configuration is valid, but the running node has no room for its services.
+/// A configuration is valid, but the running node has no room for its services, their IDs, or its tags.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoRoomAfterReload {
     #[error(transparent)]
     Node(#[from] AdmissionError),
     #[error("with {registered} registered by clients, {source}")]
     Size { registered: usize, source: TooLarge },
+    #[error("the service '{id}' conflicts with one that a client has registered: {source}")]
+    CheckId { id: String, source: AdmissionError },
+    #[error("with the tags that clients have set: {0}")]
+    Tags(TagsError),
 }
 
 /// The tags leave no room for the drain that this file stores.

@@ -3,12 +3,14 @@
 //! | file | content |
 //! |---|---|
 //! | `services.json` and `services.log` in the data directory | the registered services, the drains of services, and reports |
+//! | `last-report` in the data directory | none: its modification time is that of the last report for any `ttl` check |
 //! | `tags_file` | the tags, with the drain of the node |
 //! | without `tags_file`, the snapshot's path with `.drained` | none that is read: it exists while the node is drained |
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
 
 use serfdom::Tags;
 use tokio::task::spawn_blocking;
@@ -23,6 +25,7 @@ use crate::checks::all_failing;
 use crate::config::{self, Config};
 use crate::support::files::{self, FileError};
 
+const LAST_REPORT_NAME: &str = "last-report";
 const DRAIN_SUFFIX: &str = ".drained";
 const DRAIN_CONTENT: &str = "The node starts drained while this file exists. `serf drain off` removes it.\n";
 
@@ -56,6 +59,7 @@ impl Files {
     pub(super) fn targets(&self) -> Vec<Target> {
         let paths = [
             (Target::ServicesFile, &self.data_dir),
+            (Target::LastReportFile, &self.data_dir),
             (Target::TagsFile, &self.tags),
             (Target::DrainFile, &self.drain),
         ];
@@ -109,7 +113,31 @@ impl Files {
         Ok(stored)
     }
 
+    /// The time since the last report of an earlier run. `None` if the data directory does not have it.
+    pub(super) fn read_report_age(&self) -> Option<Duration> {
+        if self.is_copy {
+            return None;
+        }
+        let time = fs::metadata(self.last_report()?).ok()?.modified().ok()?;
+
+        // A clock that was set back must not keep a dead instance in service.
+        Some(time.elapsed().unwrap_or_else(|ahead| ahead.duration()))
+    }
+
+    fn last_report(&self) -> Option<PathBuf> {
+        self.data_dir.as_ref().map(|directory| directory.join(LAST_REPORT_NAME))
+    }
+
     // Writing
+
+    /// It needs no `fsync`: an older time only makes a `ttl` end earlier.
+    pub(super) async fn write_last_report(&self) -> Result<(), WriteError> {
+        on_blocking_thread(self.last_report(), |path| {
+            let touched = File::create(path).and_then(|file| file.set_modified(SystemTime::now()));
+            touched.map_err(FileError::of("write", path))
+        })
+        .await
+    }
 
     pub(super) async fn write_services(&self, change: Stored) -> Result<(), WriteError> {
         self.with_services(|files| files.write(change)).await

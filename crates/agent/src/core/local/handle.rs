@@ -4,14 +4,16 @@
 mod tests;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serfdom::{NodeState, Serf, Tags};
 use tokio::sync::{oneshot, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::actions::Target;
 use super::error::{NoRoomAfterReload, RegistryError, TagsError};
 use super::files::Files;
+use super::handover::Handover;
 use super::replies::{Changed, ServiceResult, TagsResult};
 use super::services::{Report, Services};
 use super::shared::Shared;
@@ -19,12 +21,16 @@ use super::state::{Local, TagChange};
 use crate::checks::Check;
 use crate::checks::outcome::Outcome;
 use crate::checks::service::{Origin, ServiceCheck};
-use crate::config::ServiceSettings;
 use crate::config::reload::Plan;
 use crate::config::service::{Definition, Written};
+use crate::config::{Config, ServiceSettings};
 use crate::model::health::{DRAINED, DRAINED_TAG};
 use crate::model::service::Service;
 use crate::model::service::announcement::Announcement;
+use crate::model::service::placement::Layout;
+
+/// Longest wait of a handover for the earlier changes. A disk that hangs must not prevent a restart.
+const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The tags, drains, services and checks of this node. Clones share them.
 ///
@@ -181,6 +187,26 @@ impl LocalNode {
 
         let node = self.clone();
         Ok(async move { node.receive(reply).await.unwrap_or(Err(TagsError::ShuttingDown)).map(drop) })
+    }
+
+    /// Checks that an agent with this configuration can keep all tags and registered services. It changes nothing.
+    pub(crate) fn check_restart(&self, config: &Config) -> Result<(), NoRoomAfterReload> {
+        self.shared.read(|local| local.check_restart(config))
+    }
+
+    /// Stops the checks, completes the earlier changes, and returns the state for the next agent.
+    ///
+    /// Changes fail from the first poll on. After the return, the node keeps its tags and its member state for good.
+    pub(crate) async fn handover(&self) -> Handover {
+        let (closed_at, written) = self.shared.change(|local, now| (now, local.close(now)));
+
+        let _ = self.has_stopped_checks.clone().wait_for(|has_stopped| *has_stopped).await;
+        if timeout(HANDOVER_WAIT_MAX, self.receive(written)).await.is_err() {
+            log::warn!(target: "agent", "restarting although a write has not ended after {HANDOVER_WAIT_MAX:?}");
+        }
+
+        let layout = Layout::of(&self.serf.member_states().local());
+        self.shared.change(|local, _| local.handover(layout, closed_at))
     }
 
     /// Stops the checks, kills their commands, and completes the writes of `services.json`. Later changes fail.

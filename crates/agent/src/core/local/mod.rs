@@ -19,12 +19,14 @@
 //! | `schedule` | when each file and each announcement is written |
 //! | `replies` | the clients that wait for those writes |
 //! | `actions` | the work that `Local` returns |
+//! | `handover` | the format in which the state passes to the next agent at a restart |
 //! | `stored` | the formats of `services.json` and its log |
 
 mod actions;
 pub(crate) mod error;
 mod files;
 pub(crate) mod handle;
+mod handover;
 mod node_checks;
 pub(crate) mod replies;
 mod schedule;
@@ -38,3 +40,5 @@ pub(crate) mod task;
 #[cfg(test)]
 mod testing;
 mod unused;
+
+pub(crate) use self::handover::Handover;

@@ -7,9 +7,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::actions::{Change, Effects};
+use super::handover::{HandedNodeCheck, HandedNodeChecks};
 use crate::checks::Check;
 use crate::checks::state::{State, log_result};
 use crate::history::History;
+use crate::model::names::stable_hash;
 use crate::model::service::CheckResult;
 use crate::telemetry::Telemetry;
 
@@ -20,6 +22,8 @@ pub(super) struct NodeChecks {
     checks: Vec<Check>,
     /// By name.
     states: BTreeMap<String, State>,
+    /// When each check that has a result makes its next attempt, by name.
+    next_attempts: BTreeMap<String, Instant>,
     /// The value of the tag, which follows the states with a delay.
     tag: String,
     /// The earliest time of its next change.
@@ -28,6 +32,8 @@ pub(super) struct NodeChecks {
     is_tag_unwritten: bool,
     /// The tag takes the first results together. Otherwise the first of them would delay the others.
     has_had_all_results: bool,
+    /// Whether the node starts with the tag of the last agent.
+    is_tag_handed_over: bool,
     effects: Effects,
     telemetry: Telemetry,
     history: History,
@@ -43,10 +49,12 @@ impl NodeChecks {
 
         Self {
             states: checks.iter().map(|check| (check.name.clone(), State::without_result(true))).collect(),
+            next_attempts: BTreeMap::new(),
             tag: String::new(),
             next_tag_change: None,
             is_tag_unwritten: false,
             has_had_all_results: checks.is_empty(),
+            is_tag_handed_over: false,
             checks,
             effects,
             telemetry,
@@ -88,6 +96,7 @@ impl NodeChecks {
         self.telemetry.count(|agent| agent.checks.retain(|name, _| is_kept(name)));
         self.history.retain_check_errors(is_kept);
 
+        self.next_attempts.clear();
         for check in mem::replace(&mut self.checks, checks) {
             self.effects.stop_check(None, &check.name);
         }
@@ -98,13 +107,15 @@ impl NodeChecks {
     }
 
     /// Records the result of an attempt, unless the check has been replaced meanwhile.
-    pub(super) fn record_attempt(&mut self, check: &Check, result: &Result<(), String>) {
+    pub(super) fn record_attempt(&mut self, check: &Check, result: &Result<(), String>, now: Instant) {
         if !self.checks.contains(check) {
             return;
         }
         let before = self.results();
         let name = &check.name;
         let Some(state) = self.states.get_mut(name) else { return };
+
+        self.next_attempts.insert(name.clone(), now + check.every);
 
         let error = result.as_ref().err();
         if let Some(error) = error {
@@ -132,11 +143,76 @@ impl NodeChecks {
         }
     }
 
+    // A restart
+
+    /// `None` for a check whose attempt is due at once.
+    pub(super) fn next_attempt(&self, name: &str) -> Option<Instant> {
+        self.next_attempts.get(name).copied()
+    }
+
+    pub(super) fn handover(&self, now: Instant) -> HandedNodeChecks {
+        let time_until = |time: Instant| time.saturating_duration_since(now);
+
+        let mut checks = BTreeMap::new();
+        for check in &self.checks {
+            let handed = HandedNodeCheck {
+                state: (&self.states[&check.name]).into(),
+                output: self.history.check_error(&check.name),
+                next_attempt_in: self.next_attempt(&check.name).map(time_until),
+                fingerprint: fingerprint(check),
+            };
+            checks.insert(check.name.clone(), handed);
+        }
+        HandedNodeChecks {
+            checks,
+            tag: self.tag.clone(),
+            tag_changes_in: self.next_tag_change.map(time_until),
+        }
+    }
+
+    /// Takes the states of the last agent, by the rules of [`Self::replace`].
+    pub(super) fn take_over(&mut self, handed: &HandedNodeChecks, now: Instant) {
+        let was_failing = handed.checks.values().any(|known| State::from(&known.state).is_failing());
+
+        for check in &self.checks {
+            let name = &check.name;
+            let Some(known) = handed.checks.get(name) else {
+                self.states.insert(name.clone(), State::without_result(was_failing));
+                continue;
+            };
+
+            let state = State::from(&known.state);
+            let is_failing = state.is_failing();
+            self.states.insert(name.clone(), state);
+            self.telemetry
+                .count(|agent| agent.checks.entry(name.clone()).or_default().set_failing(is_failing));
+
+            if let Some(output) = &known.output {
+                self.history.set_check_error(name, output);
+            }
+            if let Some(time) = known.next_attempt_in
+                && known.fingerprint == fingerprint(check)
+            {
+                self.next_attempts.insert(name.clone(), now + time.min(check.every));
+            }
+        }
+        self.has_had_all_results = self.states.values().all(State::is_decided);
+
+        // The tags leave room only for the names of the current checks.
+        if handed.tag.split_terminator(',').all(|name| self.states.contains_key(name)) {
+            self.tag.clone_from(&handed.tag);
+            self.is_tag_handed_over = true;
+            self.next_tag_change = handed.tag_changes_in.map(|time| now + time.min(TAG_INTERVAL));
+        }
+    }
+
     // The tag
 
     /// The value of the tag with which the node starts.
     pub(super) fn first_tag(&mut self) -> String {
-        self.tag = self.failing();
+        if !self.is_tag_handed_over {
+            self.tag = self.failing();
+        }
         self.tag.clone()
     }
 
@@ -175,6 +251,11 @@ impl NodeChecks {
     }
 }
 
+/// Another version may have another hash for the same check. That only brings one attempt forward.
+fn fingerprint(check: &Check) -> u64 {
+    stable_hash(&[format!("{check:?}").as_bytes()])
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -189,7 +270,7 @@ mod tests {
 
     fn attempt(node: &mut NodeChecks, index: usize, has_failed: bool) {
         let check = node.checks[index].clone();
-        node.record_attempt(&check, &if has_failed { Err("refused".into()) } else { Ok(()) });
+        node.record_attempt(&check, &if has_failed { Err("refused".into()) } else { Ok(()) }, Instant::now());
     }
 
     #[test]
@@ -242,7 +323,7 @@ mod tests {
         let replaced = node.checks[0].clone();
         node.replace(vec![Check { every: 60 * SECOND, ..replaced.clone() }]);
 
-        node.record_attempt(&replaced, &Ok(()));
+        node.record_attempt(&replaced, &Ok(()), Instant::now());
 
         assert_eq!(Vec::from_iter(node.pending()), ["a"]);
     }

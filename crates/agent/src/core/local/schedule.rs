@@ -49,6 +49,15 @@ impl Schedule {
         self.0.get(&target).is_some_and(|writes| writes.is_running)
     }
 
+    pub(super) fn is_any_running(&self) -> bool {
+        self.0.values().any(|writes| writes.is_running)
+    }
+
+    /// Ends the writes of a target for good.
+    pub(super) fn remove(&mut self, target: Target) {
+        self.0.remove(&target);
+    }
+
     pub(super) fn is_failing(&self, target: Target) -> bool {
         self.0.get(&target).is_some_and(|writes| writes.is_failing)
     }

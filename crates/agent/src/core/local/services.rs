@@ -1,6 +1,7 @@
 //! The services of this node: those of the configuration, and those that clients register.
 
 mod entry;
+mod restart;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,7 @@ use super::error::{InvalidChange, RegistryError};
 use super::stored::{Stored, StoredService};
 use crate::checks::Check;
 use crate::checks::outcome::Outcome;
-use crate::checks::service::{Origin, ServiceCheck, public_line};
+use crate::checks::service::{Origin, ServiceCheck, public_line, public_reason};
 use crate::checks::state::log_result;
 use crate::config::service::admission::AdmissionError;
 use crate::config::service::{Definition, Written};
@@ -231,20 +232,12 @@ impl Services {
         now: Instant,
     ) -> Result<(), RegistryError> {
         let definition = Definition::new(written, Origin::Client)?;
-        // The IDs of its checks are not tested: a reload may have added a service with one of them.
+        // The IDs of its checks are not tested: the configuration may have a new service with one of them.
         self.entries.check_room(&definition, node_checks).map_err(AdmissionError::from)?;
 
         log::info!(target: "agent", "restored the registered service '{}'", definition.id());
         self.insert(definition, now);
         Ok(())
-    }
-
-    /// Grants each check its whole `ttl` and `remove_after` from this time on.
-    pub(super) fn restart_clocks(&mut self, now: Instant) {
-        for id in self.ids(|_| true) {
-            self.entries
-                .change(&id, |entry| entry.checks.iter_mut().for_each(|running| running.restart_clocks(now)));
-        }
     }
 
     /// Adds or replaces a service that [`Self::check_registration`] has accepted.
@@ -279,7 +272,7 @@ impl Services {
         reason: &str,
     ) -> Result<(), RegistryError> {
         let entry = self.entry(id)?;
-        let reason = match public_line(reason) {
+        let reason = match public_reason(reason) {
             _ if !is_drained => String::new(),
             reason if reason.is_empty() => entry.drain_reason.clone(),
             reason => reason,
@@ -303,8 +296,13 @@ impl Services {
     }
 
     fn insert(&mut self, definition: Definition, now: Instant) {
+        let previous = self.entries.remove(definition.id());
+        self.insert_after(definition, previous, now);
+    }
+
+    /// Adds a service whose ID is free. It takes over what still applies of `previous`.
+    fn insert_after(&mut self, definition: Definition, previous: Option<Entry>, now: Instant) {
         let id = definition.id().to_owned();
-        let previous = self.entries.remove(&id);
 
         for check in previous.iter().flat_map(Entry::attempts) {
             if !definition.checks.iter().any(|kept| kept.attempts() == Some(check)) {
@@ -316,6 +314,7 @@ impl Services {
             self.effects.start_check(Some(&id), check);
         }
 
+        self.effects.renews_ttl |= entry.checks.iter().any(|running| running.ttl().is_some());
         self.entries.insert(entry);
         self.effects.announce_service(&id, Change::Status);
         self.update_metrics(&id);
@@ -418,6 +417,7 @@ impl Services {
             self.entries.change(id, |entry| entry.checks[index].record(&outcome, now)) == Some(true);
         let after = self.entries[id].checks[index].state.result(&name);
 
+        self.effects.renews_ttl |= has_ttl && !after.is_failing;
         if has_changed && has_ttl {
             self.effects.save_service(id);
         }

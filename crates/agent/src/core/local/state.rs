@@ -6,6 +6,7 @@
 
 mod backlog;
 mod queue;
+mod restart;
 mod service_changes;
 mod tag_changes;
 #[cfg(test)]
@@ -26,6 +27,7 @@ use self::tag_changes::StoringTags;
 pub(super) use self::tag_changes::TagChange;
 use super::actions::{Action, Change, CheckKey, Target, Write, WriteError};
 use super::error::{NoRoomAfterReload, RegistryError, TagsError};
+use super::handover::Handover;
 use super::node_checks::NodeChecks;
 use super::replies::{Changed, Client, Replies, Reply, TagsResult};
 use super::schedule::Schedule;
@@ -33,23 +35,30 @@ use super::services::Services;
 use super::stored::Stored;
 use super::tags::LocalTags;
 use crate::checks::outcome::Outcome;
-use crate::checks::service::public_line;
+use crate::checks::service::public_reason;
 use crate::checks::{Check, all_failing};
 use crate::config::Config;
 use crate::config::reload::Plan;
 use crate::config::service::Definition;
 use crate::config::service::admission::{
-    AdmissionError, all_passing, allow_services, check_node, check_size,
+    AdmissionError, CheckIds, all_passing, allow_services, check_node, check_size,
 };
 use crate::history::History;
 use crate::model::service::announcement::{Announcement, Records, node_records, service_record};
+use crate::model::service::placement::{Layout, PartChange, place_first};
 use crate::telemetry::Telemetry;
 
 /// The delay of a change of only an error's text, which is gossiped to all members, and of a write that has failed.
 pub(super) const DELAY: Duration = Duration::from_secs(5);
 
+/// Minimum time between two writes of the time of the last report.
+const LAST_REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
 pub(super) struct Local {
     phase: Phase,
+    created_at: Instant,
+    /// Where the last agent had its records.
+    first_layout: Layout,
     /// The version of the Serf protocol.
     protocol: u8,
     tags: LocalTags,
@@ -66,7 +75,11 @@ pub(super) struct Local {
     unsaved: Backlog,
     unannounced: Backlog,
     schedule: Schedule,
+    /// The earliest time for the next write of the time of the last report.
+    next_report_write: Instant,
     replies: Replies,
+    /// The callers that wait until no write runs.
+    awaiting_idle: Vec<oneshot::Sender<()>>,
     actions: Vec<Action>,
 }
 
@@ -75,6 +88,8 @@ enum Phase {
     /// Only the checks run. Another agent may still own the data directory.
     Starting,
     Running,
+    /// Before a handover. Like [`Self::Stopped`], but the changes in the queues are completed too.
+    Closing,
     /// The writes that are due are completed. Checks and deadlines have ended, and changes of clients fail.
     Stopped,
 }
@@ -85,6 +100,9 @@ pub(super) struct Restored {
     pub(super) files: Vec<Target>,
     pub(super) tags: LocalTags,
     pub(super) stored: Stored,
+    /// The time since the last report for any `ttl` check. `None` if no file has it.
+    pub(super) report_age: Option<Duration>,
+    pub(super) handover: Option<Handover>,
 }
 
 impl Local {
@@ -97,13 +115,15 @@ impl Local {
         history: History,
         now: Instant,
     ) -> Self {
-        let Restored { files, tags, stored } = restored;
+        let Restored { files, tags, stored, report_age, handover } = restored;
         let mut local = Self {
             phase: Phase::Starting,
+            created_at: now,
+            first_layout: Layout::default(),
             protocol: config.node.serf.protocol_version,
             tags,
             stores_drain: false,
-            drain_reason: public_line(&stored.node_drain_reason),
+            drain_reason: public_reason(&stored.node_drain_reason),
             node_checks: NodeChecks::new(config.checks.clone(), telemetry.clone(), history),
             services: Services::new(telemetry),
             tag_changes: Queue::default(),
@@ -113,15 +133,23 @@ impl Local {
             unsaved: Backlog::default(),
             unannounced: Backlog::default(),
             schedule: Schedule::new(files),
+            next_report_write: now,
             replies: Replies::default(),
+            awaiting_idle: Vec::new(),
             actions: Vec::new(),
         };
+
+        if let Some(handover) = handover {
+            local.take_over(config, handover, &stored, now);
+            return local;
+        }
 
         let node = local.check_node();
         local.services.configure(config.services.clone(), now);
         let outdated = local.services.restore(&stored, &node, &local.node_checks.results(), now);
         // An omitted service stays in the file until its next write, in case the operator corrects the configuration.
         local.unsaved.add(outdated);
+        local.services.resume(report_age, now);
         local
     }
 
@@ -131,10 +159,25 @@ impl Local {
         self.tags.announced()
     }
 
-    /// Allows writes and deadlines, because the node runs. Reports cannot arrive before, so their time begins here.
+    /// The member state with which the node starts, as changes of an empty one.
+    pub(super) fn first_member_state(&self) -> Vec<PartChange> {
+        if self.check_node().is_err() {
+            return Vec::new();
+        }
+
+        let mut records =
+            node_records(self.node_checks.results(), &self.drain_reason, !self.services.is_empty());
+        for service in self.services.all_announced() {
+            let id = service.id.clone();
+            records.extend([service_record(&id, Some(service))]);
+        }
+        place_first(&records, &self.first_layout)
+    }
+
+    /// Allows writes and deadlines, because the node runs. Reports cannot arrive before, so that time does not count.
     pub(super) fn attach(&mut self, now: Instant) {
         self.phase = Phase::Running;
-        self.services.restart_clocks(now);
+        self.services.delay_clocks(now.saturating_duration_since(self.created_at));
         self.schedule.request(Target::MemberState, now);
     }
 
@@ -146,6 +189,7 @@ impl Local {
         }
 
         self.actions.push(Action::StopAllChecks);
+        self.schedule.end_delay(Target::LastReportFile, now);
         self.tag_changes.fail_all(|| TagsError::ShuttingDown);
         self.end_service_changes(now);
     }
@@ -183,22 +227,43 @@ impl Local {
     pub(super) fn record_attempt(&mut self, key: &CheckKey, check: &Check, outcome: Outcome, now: Instant) {
         match &key.service {
             Some(id) => self.services.record_attempt(id, check, outcome, now),
-            None => self.node_checks.record_attempt(check, &outcome.into_result()),
+            None => self.node_checks.record_attempt(check, &outcome.into_result(), now),
         }
     }
 
     /// Checks that the node has room for the services of a reload, together with the registered ones.
     pub(super) fn check_reload(&self, plan: &Plan) -> Result<(), NoRoomAfterReload> {
-        let registered: Vec<&Definition> = self.services.kept_by(&plan.services).collect();
-        if plan.services.is_empty() && registered.is_empty() {
+        let tags = self.tags.reloaded(plan.tags.clone());
+        self.check_services(&plan.services, &plan.checks, &tags, self.protocol)
+    }
+
+    /// Checks that a node with these settings can have the configured services and the registered ones.
+    fn check_services(
+        &self,
+        configured: &[Definition],
+        checks: &[Check],
+        tags: &Tags,
+        protocol: u8,
+    ) -> Result<(), NoRoomAfterReload> {
+        let registered: Vec<&Definition> = self.services.kept_by(configured).collect();
+        if configured.is_empty() && registered.is_empty() {
             return Ok(());
         }
+        check_node(protocol, allow_services(tags, &all_failing(checks)))?;
 
-        let tags = self.tags.reloaded(plan.tags.clone());
-        check_node(self.protocol, allow_services(&tags, &all_failing(&plan.checks)))?;
+        let mut check_ids = CheckIds::default();
+        for definition in &registered {
+            check_ids.add(definition);
+        }
+        // A start tolerates a shared ID. That must not block each later reload.
+        for definition in configured.iter().filter(|definition| !self.services.has(definition)) {
+            check_ids
+                .check(definition)
+                .map_err(|source| NoRoomAfterReload::CheckId { id: definition.id().to_owned(), source })?;
+        }
 
         let count = registered.len();
-        check_size(plan.services.iter().chain(registered), &all_passing(&plan.checks))
+        check_size(configured.iter().chain(registered), &all_passing(checks))
             .map_err(|(_, source)| NoRoomAfterReload::Size { registered: count, source })
     }
 
@@ -248,6 +313,13 @@ impl Local {
                 self.begin_write(content, now);
             }
         }
+
+        // A change waits in a queue only while its file is being written.
+        if !self.schedule.is_any_running() {
+            for client in self.awaiting_idle.drain(..) {
+                let _ = client.send(());
+            }
+        }
         mem::take(&mut self.actions)
     }
 
@@ -271,7 +343,7 @@ impl Local {
         match target {
             Target::ServicesFile => self.unsaved.end_write(result.is_err()),
             Target::MemberState => self.unannounced.end_write(result.is_err()),
-            Target::TagsFile | Target::DrainFile | Target::Tags => {}
+            Target::TagsFile | Target::DrainFile | Target::LastReportFile | Target::Tags => {}
         }
 
         match result {
@@ -282,7 +354,7 @@ impl Local {
         match target {
             Target::ServicesFile => self.end_storing_service(result, now),
             Target::TagsFile => self.end_storing_tags(result, now),
-            Target::DrainFile | Target::MemberState | Target::Tags => {}
+            Target::DrainFile | Target::LastReportFile | Target::MemberState | Target::Tags => {}
         }
     }
 
@@ -303,6 +375,12 @@ impl Local {
                 self.schedule.request(target, now + DELAY);
             }
             Target::DrainFile => log::warn!(target: "agent", "failed to store the drain: {error}"),
+            // The next report repeats the write.
+            Target::LastReportFile => {
+                if !was_failing {
+                    log::warn!(target: "agent", "failed to store the time of the last report: {error}");
+                }
+            }
             // The client receives the error. The node continues to gossip the tags.
             Target::TagsFile | Target::Tags => {}
         }
@@ -344,7 +422,10 @@ impl Local {
                     if self.schedule.is_failing(Target::ServicesFile) { DELAY } else { Duration::ZERO };
                 self.schedule.request(Target::ServicesFile, now + delay);
             }
-            if self.phase != Phase::Stopped {
+            if effects.renews_ttl {
+                self.schedule.request(Target::LastReportFile, self.next_report_write.max(now));
+            }
+            if matches!(self.phase, Phase::Starting | Phase::Running) {
                 self.actions.extend(effects.checks);
             }
         }
@@ -355,6 +436,7 @@ impl Local {
             Target::ServicesFile => Write::ServicesFile(self.take_unsaved()),
             Target::TagsFile => Write::TagsFile(self.tags.saved().clone()),
             Target::DrainFile => Write::DrainFile(self.stores_drain),
+            Target::LastReportFile => Write::LastReportFile,
             Target::MemberState => Write::MemberState(self.take_unannounced()),
             Target::Tags => Write::Tags(self.tags.announced()),
         }
@@ -376,6 +458,9 @@ impl Local {
     fn begin_write(&mut self, write: Write, now: Instant) {
         if write.target() == Target::Tags {
             self.node_checks.record_tag_write(now);
+        }
+        if write.target() == Target::LastReportFile {
+            self.next_report_write = now + LAST_REPORT_INTERVAL;
         }
         self.schedule.begin(write.target());
         self.actions.push(Action::Write(write));

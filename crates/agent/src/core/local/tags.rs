@@ -3,6 +3,7 @@
 use serfdom::Tags;
 
 use super::error::TagsError;
+use super::handover::HandedTags;
 use crate::config::service::admission::allow_services;
 use crate::model::health::{DRAINED, DRAINED_TAG, with_failing};
 use crate::model::tags::fit;
@@ -15,6 +16,8 @@ pub(super) struct LocalTags {
     failing: String,
     /// The names of all checks. The tags leave room for them.
     checks: String,
+    /// The tags of the configuration. `None` with a tags file.
+    configured: Option<Tags>,
     /// The value of the tag `drained` in the configuration.
     configured_drain: Option<String>,
 }
@@ -28,12 +31,12 @@ pub(super) struct Reloaded {
 
 impl LocalTags {
     pub(super) fn from_file(tags: Tags, checks: String) -> Self {
-        Self { tags, failing: String::new(), checks, configured_drain: None }
+        Self { tags, failing: String::new(), checks, configured: None, configured_drain: None }
     }
 
     pub(super) fn from_configuration(tags: Tags, checks: String) -> Self {
         let configured_drain = tags.get(DRAINED_TAG).cloned();
-        Self { configured_drain, ..Self::from_file(tags, checks) }
+        Self { configured: Some(tags.clone()), configured_drain, ..Self::from_file(tags, checks) }
     }
 
     /// The tags that other members see.
@@ -44,6 +47,10 @@ impl LocalTags {
     /// The tags that the tags file has.
     pub(super) fn saved(&self) -> &Tags {
         &self.tags
+    }
+
+    pub(super) fn is_drained(&self) -> bool {
+        has_drain(&self.tags)
     }
 
     pub(super) fn is_drain_configured(&self) -> bool {
@@ -91,7 +98,7 @@ impl LocalTags {
             Some(tags) => tags.get(DRAINED_TAG).cloned(),
             None => self.configured_drain.clone(),
         };
-        let tags = self.reloaded(configured);
+        let tags = self.reloaded(configured.clone());
         check_size(&tags, &checks)?;
 
         if tags != self.tags {
@@ -101,6 +108,9 @@ impl LocalTags {
         self.tags = tags;
         self.checks = checks;
         self.configured_drain = configured_drain;
+        if configured.is_some() {
+            self.configured = configured;
+        }
         Ok(Reloaded { changes_drain })
     }
 
@@ -116,10 +126,51 @@ impl LocalTags {
         }
         tags
     }
+
+    pub(super) fn handover(&self) -> HandedTags {
+        HandedTags { current: self.tags.clone(), configured: self.configured.clone().unwrap_or_default() }
+    }
+
+    /// Adds the changes that clients have made before a restart. If they have no room, only the drain stays.
+    pub(super) fn take_over(&mut self, handed: &HandedTags, has_services: bool) {
+        let tags = after_restart(handed, self.configured.as_ref().unwrap_or(&self.tags));
+        let error = match check_size(&tags, &self.checks) {
+            Ok(()) if has_services && !self.allows_services_with(&tags) => TagsError::NoRoomForServices,
+            Ok(()) => {
+                self.tags = tags;
+                return;
+            }
+            Err(error) => error,
+        };
+
+        log::warn!(target: "agent", "dropped the tags that clients have set: {error}");
+        if has_drain(&tags)
+            && let Err(error) = self.restore_drain()
+        {
+            log::warn!(target: "agent", "dropped the drain of the node: {error}");
+        }
+    }
+}
+
+/// The tags of the last agent, with each key that the configuration has added, changed or removed since.
+pub(super) fn after_restart(handed: &HandedTags, configured: &Tags) -> Tags {
+    let mut tags = handed.current.clone();
+    tags.retain(|key, _| configured.contains_key(key) || !handed.configured.contains_key(key));
+
+    for (key, value) in configured {
+        if handed.configured.get(key) != Some(value) {
+            tags.insert(key.clone(), value.clone());
+        }
+    }
+    tags
+}
+
+fn has_drain(tags: &Tags) -> bool {
+    tags.get(DRAINED_TAG).is_some_and(|value| value == DRAINED)
 }
 
 /// Checks that the tags leave room for the names of these checks.
-fn check_size(tags: &Tags, checks: &str) -> Result<(), TagsError> {
+pub(super) fn check_size(tags: &Tags, checks: &str) -> Result<(), TagsError> {
     if !fit(tags) {
         return Err(TagsError::TooLong);
     }
@@ -164,6 +215,32 @@ mod tests {
         let reloaded = local.reload(Some(tags(&[("role", "db")])), String::new()).expect("there is room");
         assert_eq!(local.announced(), tags(&[("role", "db"), ("drained", "true")]));
         assert!(!reloaded.changes_drain);
+    }
+
+    #[test]
+    fn restart_keeps_the_changes_of_clients_and_applies_those_of_the_configuration() {
+        let configured = tags(&[("edited", "1"), ("deleted", "1"), ("changed", "1"), ("removed", "1")]);
+        let mut old = LocalTags::from_configuration(configured, String::new());
+        let set = tags(&[("edited", "client"), ("changed", "client"), ("set", "client")]);
+        old.commit(old.with_change(&["deleted".into()], set).expect("there is room"));
+
+        let configured = tags(&[("edited", "1"), ("deleted", "1"), ("changed", "2"), ("added", "2")]);
+        let mut new = LocalTags::from_configuration(configured, String::new());
+        new.take_over(&old.handover(), false);
+
+        let wanted = tags(&[("edited", "client"), ("changed", "2"), ("set", "client"), ("added", "2")]);
+        assert_eq!(new.announced(), wanted);
+    }
+
+    #[test]
+    fn restart_without_room_for_the_tags_of_clients_keeps_the_drain() {
+        let long = "x".repeat(300);
+        let current = tags(&[("set", &long), ("drained", "true")]);
+
+        let mut new = LocalTags::from_configuration(tags(&[("added", &long)]), String::new());
+        new.take_over(&HandedTags { current, configured: Tags::new() }, false);
+
+        assert_eq!(new.announced(), tags(&[("added", &long), ("drained", "true")]));
     }
 
     #[test]

@@ -16,6 +16,7 @@ use super::actions::{Action, CheckKey, Target, Write, WriteError};
 use super::error::{NoRoomForDrain, ReadError};
 use super::files::Files;
 use super::handle::LocalNode;
+use super::handover::Handover;
 use super::shared::{Shared, Work};
 use super::state::{Local, Restored};
 use super::tags::LocalTags;
@@ -24,7 +25,7 @@ use crate::checks::Check;
 use crate::config::Config;
 use crate::history::History;
 use crate::model::service::announcement::Records;
-use crate::model::service::placement::place;
+use crate::model::service::placement::{PartChange, place};
 use crate::model::tags::fit;
 use crate::telemetry::Telemetry;
 
@@ -42,6 +43,8 @@ pub(crate) struct RestoredTags {
 pub(crate) struct StartingNode {
     worker: Worker,
     unused: Vec<UnusedFile>,
+    /// False after a handover, which has the results.
+    awaits_results: bool,
 }
 
 /// The task of a node that runs. Dropping this stops it, and the checks.
@@ -67,15 +70,19 @@ impl RestoredTags {
         Ok(Self { files, tags, unused })
     }
 
-    /// Starts the checks of the node, of the configured services, and of those that the last run has stored.
+    /// Starts the checks of the node, of the configured services, and of those that the last run has stored or handed over.
     pub(crate) fn start_checks(
         self,
         config: &Config,
+        handover: Option<Handover>,
         telemetry: Telemetry,
         history: History,
     ) -> Result<StartingNode, ReadError> {
         let Self { mut files, tags, mut unused } = self;
-        let restored = Restored { files: files.targets(), tags, stored: files.read_services(&mut unused)? };
+        let awaits_results = handover.is_none();
+        let stored = files.read_services(&mut unused)?;
+        let restored =
+            Restored { files: files.targets(), tags, stored, report_age: files.read_report_age(), handover };
         let local = Local::new(config, restored, telemetry, history, Instant::now());
 
         let shared = Arc::new(Shared::new(local));
@@ -84,22 +91,25 @@ impl RestoredTags {
         for action in worker.shared.poll().actions {
             // A starting node has no other work.
             if let Action::StartCheck(key, check) = action {
-                worker.start_check(key, check);
+                let due = worker.shared.read(|local| local.next_attempt(&key));
+                worker.start_check(key, check, due);
             }
         }
-        Ok(StartingNode { worker, unused })
+        Ok(StartingNode { worker, unused, awaits_results })
     }
 }
 
 impl StartingNode {
     /// Whether a check makes attempts, so that [`Self::first_results`] may take time.
     pub(crate) fn has_attempts(&self) -> bool {
-        !self.worker.attempts.is_empty()
+        self.awaits_results && !self.worker.attempts.is_empty()
     }
 
-    /// Waits until no check fails only for lack of a result.
+    /// Waits until no check fails only for lack of a result. After a handover, it returns at once.
     pub(crate) async fn first_results(&self) {
-        self.worker.shared.first_results().await;
+        if self.awaits_results {
+            self.worker.shared.first_results().await;
+        }
     }
 
     /// The checks that fail only for lack of a result. Those of services are named `ID/NAME`.
@@ -112,9 +122,14 @@ impl StartingNode {
         self.worker.shared.change(|local, _| local.first_tags())
     }
 
+    /// The member state with which the node must start, as changes of an empty one.
+    pub(crate) fn first_member_state(&self) -> Vec<PartChange> {
+        self.worker.shared.read(Local::first_member_state)
+    }
+
     /// Announces the services on a node that has just started.
     pub(crate) async fn attach(self, serf: &Serf) -> LocalTask {
-        let Self { worker, unused } = self;
+        let Self { worker, unused, .. } = self;
         for file in unused {
             file.set_aside(serf.has_locked_data_dir());
         }
@@ -148,7 +163,7 @@ impl Worker {
             let Work { actions, deadline } = self.shared.poll();
             for action in actions {
                 match action {
-                    Action::StartCheck(key, check) => self.start_check(key, check),
+                    Action::StartCheck(key, check) => self.start_check(key, check, None),
                     Action::StopCheck(key) => _ = self.attempts.remove(&key),
                     Action::StopAllChecks => {
                         self.stop_all_checks().await;
@@ -172,9 +187,11 @@ impl Worker {
         }
     }
 
-    fn start_check(&mut self, key: CheckKey, check: Box<Check>) {
-        let start = self.next_start.max(Instant::now());
-        self.next_start = start + START_PAUSE;
+    /// `due` is the time of the first attempt, for a check that continues the interval of the last agent.
+    fn start_check(&mut self, key: CheckKey, check: Box<Check>, due: Option<Instant>) {
+        let earliest = self.next_start.max(Instant::now());
+        self.next_start = earliest + START_PAUSE;
+        let start = due.map_or(earliest, |due| due.max(earliest));
 
         let mut task = JoinSet::new();
         task.spawn(make_attempts(self.shared.clone(), key.clone(), check, start));
@@ -203,6 +220,7 @@ async fn write(content: Write, files: Arc<Files>, serf: &Serf) -> (Target, Resul
         Write::ServicesFile(stored) => files.write_services(stored).await,
         Write::TagsFile(tags) => files.write_tags(tags).await,
         Write::DrainFile(is_drained) => files.write_drain(is_drained).await,
+        Write::LastReportFile => files.write_last_report().await,
         Write::MemberState(records) => announce(&records, serf).await.map_err(WriteError::from),
         // Only checks that a reload has removed can exceed the room. The removal of their names announces all tags.
         Write::Tags(tags) if !fit(&tags) => Ok(()),

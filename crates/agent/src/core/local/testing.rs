@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::checks::service::Origin;
+use crate::config::consul;
 use crate::config::service::{Definition, Written};
 use crate::config::{Config, HostNames, Loaded, ServiceSettings, Sources, load};
 use crate::history::History;
@@ -37,4 +38,9 @@ pub(super) fn settings(name: &str, port: u16, checks: Value) -> ServiceSettings 
 
 pub(super) fn registration(name: &str, port: u16, checks: Value) -> Definition {
     Definition::new(Written::Native(settings(name, port, checks)), Origin::Client).expect("valid")
+}
+
+pub(super) fn consul_registration(service: Value) -> Definition {
+    let service = consul::json::service(service, &mut Vec::new()).expect("known keys");
+    Definition::new(Written::Consul(service), Origin::Client).expect("valid")
 }

@@ -20,6 +20,8 @@ pub(super) const CHECKS_KEY: &str = "serfdom:checks";
 const DRAIN_KEY: &str = "serfdom:drain";
 /// Maximum length of the error of a check in bytes. With it, most services still fit into one datagram.
 pub(crate) const ERROR_MAX: usize = 256;
+/// Maximum length of the reason of a drain, in bytes. A text of 200 bytes fits with the host name of its sender.
+pub(crate) const DRAIN_REASON_MAX: usize = 512;
 
 /// Changed records by key. `None` removes one.
 pub(crate) type Records = BTreeMap<String, Option<Vec<u8>>>;

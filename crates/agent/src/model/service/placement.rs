@@ -7,8 +7,9 @@
 mod tests;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
 use serfdom::MemberState;
 use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
 
@@ -19,13 +20,44 @@ pub(crate) type PartChange = (u8, String, Option<Vec<u8>>);
 
 type Record<'a> = Option<Cow<'a, [u8]>>;
 
+/// The part of a placement that depends on earlier changes, and not only on the records.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Layout {
+    /// Whether the further parts have the records.
+    is_split: bool,
+    /// The keys that have a copy in part 0.
+    copies: BTreeSet<String>,
+}
+
+impl Layout {
+    pub(crate) fn of(state: &MemberState) -> Self {
+        if !is_split(state) {
+            return Self::default();
+        }
+        Self { is_split: true, copies: state.iter().map(|(key, _)| key.to_owned()).collect() }
+    }
+}
+
+/// The changes that fill an empty member state with these records, each in the place that it had before a restart.
+pub(crate) fn place_first(records: &Records, earlier: &Layout) -> Vec<PartChange> {
+    place_after(&MemberState::default(), records, earlier)
+}
+
 /// The changes of the member state that put these records into effect. The work does not grow beyond that for a full
 /// part 0, except once, when the records no longer fit into it.
 pub(crate) fn place(state: &MemberState, records: &Records) -> Vec<PartChange> {
+    place_after(state, records, &Layout::default())
+}
+
+fn is_split(state: &MemberState) -> bool {
+    state.further_parts().any(|(_, part)| part.iter().any(|(key, _)| is_record(key)))
+}
+
+fn place_after(state: &MemberState, records: &Records, earlier: &Layout) -> Vec<PartChange> {
     let mut changes: Vec<_> = records.iter().map(|(key, record)| (key.as_str(), record.as_deref())).collect();
 
-    let is_split = state.further_parts().any(|(_, part)| part.iter().any(|(key, _)| is_record(key)));
-    if !is_split {
+    if !earlier.is_split && !is_split(state) {
         let mut first = Draft::of(state, 0);
         for &(key, record) in &changes {
             first.set(key, record.map(Cow::Borrowed));
@@ -47,18 +79,19 @@ pub(crate) fn place(state: &MemberState, records: &Records) -> Vec<PartChange> {
         part.remove_texts();
     }
 
-    let copies = copy_to_first_part(state, changes);
+    let copies = copy_to_first_part(state, changes, earlier);
     parts.into_values().chain([copies]).flat_map(Draft::into_changes).collect()
 }
 
 fn copy_to_first_part<'a>(
     state: &'a MemberState,
     mut changes: Vec<(&'a str, Option<&'a [u8]>)>,
+    earlier: &Layout,
 ) -> Draft<'a> {
     let mut first = Draft::of(state, 0);
 
     // A service that old agents see keeps its place.
-    changes.sort_by_key(|(key, _)| !first.records.contains_key(key));
+    changes.sort_by_key(|(key, _)| !first.records.contains_key(key) && !earlier.copies.contains(*key));
     for &(key, _) in &changes {
         first.set(key, None);
     }

@@ -8,8 +8,10 @@ mod system;
 use std::io;
 
 use futures_util::stream::{self, BoxStream, SelectAll, StreamExt};
+use socket2::Socket;
+use zeroize::Zeroizing;
 
-pub(crate) use self::system::{files, open_files, process, reaper, socket, systemd};
+pub(crate) use self::system::{files, open_files, process, reaper, restart, socket, systemd};
 
 /// Why a Unix socket cannot be bound.
 #[derive(Debug)]
@@ -17,6 +19,12 @@ pub(crate) struct SocketError {
     pub(crate) source: io::Error,
     /// What the operator can do, besides choosing another path.
     pub(crate) remedy: Option<&'static str>,
+}
+
+/// What a process passes to the process that replaces it.
+pub(crate) struct Parcel {
+    pub(crate) bytes: Zeroizing<Vec<u8>>,
+    pub(crate) sockets: Vec<Socket>,
 }
 
 /// What a signal asks of the program. It is displayed with Go's name for the signal.

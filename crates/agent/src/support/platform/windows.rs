@@ -43,7 +43,7 @@ pub(crate) mod process {
 
     pub(crate) type OwnedPipe = OwnedHandle;
 
-    pub(crate) fn direct(program: &str) -> Command {
+    pub(crate) fn direct(program: impl AsRef<std::ffi::OsStr>) -> Command {
         Command::new(program)
     }
 
@@ -156,6 +156,7 @@ pub(crate) mod socket {
     use std::io;
     use std::path::Path;
 
+    use socket2::Socket;
     use tokio::net::TcpStream;
 
     use crate::support::platform::SocketError;
@@ -173,6 +174,14 @@ pub(crate) mod socket {
 
     pub(crate) fn bind(_: &Path, _: u16) -> Result<(UnixListener, SocketFile), SocketError> {
         Err(SocketError { source: io::Error::other(UNSUPPORTED), remedy: None })
+    }
+
+    pub(crate) fn adopt(_: &Path, _: Socket) -> Option<(UnixListener, SocketFile)> {
+        None
+    }
+
+    pub(crate) fn copy(listener: &UnixListener) -> io::Result<Socket> {
+        match *listener {}
     }
 
     pub(crate) async fn accept(listener: &UnixListener) -> io::Result<(TcpStream, String)> {
@@ -204,6 +213,49 @@ pub(crate) mod reaper {
     pub(crate) fn start() -> std::io::Result<()> {
         Ok(())
     }
+
+    pub(crate) fn reap_inherited() -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A process cannot replace itself.
+pub(crate) mod restart {
+    use std::io;
+    use std::path::Path;
+    use std::process::Command;
+
+    use futures_util::stream::{self, StreamExt};
+
+    use crate::support::platform::Parcel;
+
+    pub(crate) const IS_SUPPORTED: bool = false;
+
+    pub(crate) fn signals() -> io::Result<super::Events> {
+        Ok(stream::pending().boxed())
+    }
+
+    pub(crate) fn block_signals() {}
+
+    pub(crate) fn unblock_signals() {}
+
+    pub(crate) fn is_same_file(a: &Path, b: &Path) -> bool {
+        a == b
+    }
+
+    pub(crate) fn receive() -> io::Result<Option<Parcel>> {
+        Ok(None)
+    }
+
+    pub(crate) fn store(_: &Parcel) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn execute(_: Command, _: &Parcel) -> io::Error {
+        io::ErrorKind::Unsupported.into()
+    }
+
+    pub(crate) fn keep_name(_: &mut Command) {}
 }
 
 /// Service wrappers on Windows need no notifications.

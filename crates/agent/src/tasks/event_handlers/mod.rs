@@ -18,12 +18,13 @@ use serfdom_client::remote::queries::{HandlerResult, HandlerStatus, OUTPUT_MAX};
 use serfdom_proto::wire::tags;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::input::{HandlerEvent, LocalNode};
 use self::majority::confirm_majority;
 use self::process::{KEPT_MAX, ScriptRun};
 use self::scheduler::{Scheduler, Subject};
+pub(crate) use self::values::HandledValues;
 use self::values::{ValueWatches, ValuesEvent};
 use crate::core::Core;
 use crate::core::catalog::LiveCatalog;
@@ -36,8 +37,11 @@ use crate::telemetry::Telemetry;
 
 /// How long the agent waits at its end for running scripts to receive their input. They continue without it.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long [`Handlers::wait_for_scripts`] waits. The systemd unit allows 30 s for the whole stop.
+/// How long [`Handlers::wait_for_scripts`] waits. The systemd unit allows 90 s for the whole stop.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A queued run starts within this time after the end of the one before it.
+const NEXT_RUN_TIME: Duration = Duration::from_millis(10);
 
 /// The event handlers of an agent.
 pub(crate) struct Handlers {
@@ -45,11 +49,17 @@ pub(crate) struct Handlers {
     active: watch::Sender<Arc<EventHandlers>>,
     /// Each run holds a receiver until its end.
     runs: watch::Sender<()>,
+    handled: HandledValues,
 }
 
 impl Handlers {
-    /// Starts to log events, and to run scripts for them.
-    pub(crate) fn start(core: &Core, events: Events, handlers: EventHandlers) -> Self {
+    /// Starts to log events, and to run scripts for them. `handled` is that of the previous agent.
+    pub(crate) fn start(
+        core: &Core,
+        events: Events,
+        handlers: EventHandlers,
+        handled: HandledValues,
+    ) -> Self {
         let (serf, catalog) = (core.node(), core.catalog());
         let active = watch::Sender::new(Arc::new(handlers));
         let runs = watch::Sender::new(());
@@ -61,13 +71,35 @@ impl Handlers {
             active: active.subscribe(),
             runs: runs.clone(),
             scheduler: Scheduler::new(),
-            value_watches: ValueWatches::new(serf, catalog),
+            value_watches: ValueWatches::new(serf, catalog, &handled),
             drops: LogLimiter::new("agent", log::Level::Warn),
             local: LocalNode { name: serf.name().as_bytes().to_vec(), ..LocalNode::default() },
         };
 
         tokio::spawn(runner.run(events));
-        Self { active, runs }
+        Self { active, runs, handled }
+    }
+
+    /// Completes when no script runs or waits, or after the limit.
+    pub(crate) fn idle(&self, limit: Duration) -> impl Future<Output = ()> + use<> {
+        let runs = self.runs.clone();
+        async move {
+            let idle = async {
+                while !runs.is_closed() {
+                    runs.closed().await;
+                    sleep(NEXT_RUN_TIME).await;
+                }
+            };
+            if timeout(limit, idle).await.is_err() {
+                let count = runs.receiver_count();
+                log::warn!(target: "agent", "restarting: {count} event handlers still run after {limit:?}");
+            }
+        }
+    }
+
+    /// It is complete after [`Self::finish`].
+    pub(crate) fn handled_values(&self) -> HandledValues {
+        self.handled.clone()
     }
 
     /// Replaces the handlers from the next event on. Runs that are already queued do not change.
@@ -175,6 +207,7 @@ impl Runner {
         if waiting > 0 {
             log::warn!(target: "agent", "shutting down: dropped {waiting} queued event handler runs");
         }
+        self.value_watches.finish().await;
         // The runs still read the output of their scripts, which would otherwise receive SIGPIPE.
         running.detach_all();
     }

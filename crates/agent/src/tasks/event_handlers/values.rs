@@ -1,18 +1,21 @@
 //! The watches of the handlers for shared values. Each such handler has a task, which requests one run at a time.
 //! The node merges the changes until that run has ended, so a slow script loses none and needs no queue.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::mem;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::Readiness;
-use serfdom::{Error, Failure, Serf};
+use serfdom::{Closed, Error, Failure, NodeState, Serf, SharedValue};
 use serfdom_client::remote::values::Change;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::core::catalog::LiveCatalog;
 use crate::model::confirmation::Unconfirmed;
@@ -23,6 +26,9 @@ const FIRST_WARNING_AFTER: Duration = Duration::from_secs(2);
 /// Time between further warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
+/// A watch without a run ends within this time after its node.
+const END_TIME: Duration = Duration::from_millis(50);
+
 /// The input of one run.
 pub(super) struct ValuesEvent {
     pub(super) prefix: String,
@@ -31,6 +37,24 @@ pub(super) struct ValuesEvent {
     pub(super) changes: Vec<Change>,
     /// Dropping this lets the watch request the next run.
     _running: oneshot::Sender<Infallible>,
+}
+
+/// For each handler that had run for all changes when its node ended: the digest of its values. After a restart, it does
+/// not run again for the same values.
+#[derive(Clone, Default, Deserialize, Serialize)]
+pub(crate) struct HandledValues(Arc<Mutex<BTreeMap<String, u64>>>);
+
+impl HandledValues {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn digest<'a>(values: impl Iterator<Item = &'a SharedValue>) -> u64 {
+    values.fold(0, |hash, value| {
+        let hash = xxh3_64_with_seed(value.key.as_bytes(), hash ^ value.flags);
+        xxh3_64_with_seed(&value.bytes, hash)
+    })
 }
 
 /// A script, and the input to run it with.
@@ -46,10 +70,13 @@ pub(super) struct ValueWatches {
     sender: mpsc::UnboundedSender<Request>,
     requests: mpsc::UnboundedReceiver<Request>,
     tag_changes: watch::Sender<()>,
+    handled: HandledValues,
+    /// What `handled` had at the start.
+    inherited: BTreeMap<String, u64>,
 }
 
 impl ValueWatches {
-    pub(super) fn new(serf: &Serf, catalog: &Arc<LiveCatalog>) -> Self {
+    pub(super) fn new(serf: &Serf, catalog: &Arc<LiveCatalog>, handled: &HandledValues) -> Self {
         let (sender, requests) = mpsc::unbounded_channel();
         Self {
             serf: serf.clone(),
@@ -59,6 +86,8 @@ impl ValueWatches {
             sender,
             requests,
             tag_changes: watch::Sender::new(()),
+            handled: handled.clone(),
+            inherited: mem::take(&mut handled.lock()),
         }
     }
 
@@ -73,6 +102,7 @@ impl ValueWatches {
             self.handlers.push((handler.clone(), task));
         }
 
+        self.inherited.clear();
         former.iter().for_each(|(_, task)| task.abort());
         // Removes the tasks that have ended.
         while self.tasks.try_join_next().is_some() {}
@@ -88,13 +118,22 @@ impl ValueWatches {
         self.requests.recv().await
     }
 
+    /// Lets the watches record what they have handled. Call it after the node has shut down.
+    pub(super) async fn finish(&mut self) {
+        let _ = timeout(END_TIME, async { while self.tasks.join_next().await.is_some() {} }).await;
+    }
+
     fn start(&mut self, handler: &EventHandler) -> AbortHandle {
+        let key = format!("{}={}", handler.filter.name, handler.script);
         let follower = Follower {
             serf: self.serf.clone(),
             catalog: self.catalog.clone(),
             handler: handler.clone(),
             requests: self.sender.clone(),
             tag_changes: self.tag_changes.subscribe(),
+            handled: self.handled.clone(),
+            inherited: self.inherited.get(&key).copied(),
+            key,
         };
         self.tasks.spawn(follower.run())
     }
@@ -107,6 +146,11 @@ struct Follower {
     handler: EventHandler,
     requests: mpsc::UnboundedSender<Request>,
     tag_changes: watch::Receiver<()>,
+    handled: HandledValues,
+    /// The handler in `handled`.
+    key: String,
+    /// The digest of the values that the previous agent has handled.
+    inherited: Option<u64>,
 }
 
 impl Follower {
@@ -135,11 +179,16 @@ impl Follower {
             let mut watch = self.serf.values().watch(&prefix);
             let mut is_initial = true;
             loop {
-                let changes = watch.changed().await?;
+                let changes = watch.changed().await.inspect_err(|_| self.record_handled(is_initial))?;
+                let inherited = self.inherited.take();
                 if !self.matches_local_node() {
                     break;
                 }
-                self.run_script(is_initial, changes.into_iter().map(Change::from).collect()).await;
+
+                let values = changes.iter().filter_map(|change| change.value.as_ref());
+                if inherited.is_none_or(|inherited| inherited != digest(values)) {
+                    self.run_script(is_initial, changes.into_iter().map(Change::from).collect()).await?;
+                }
                 is_initial = false;
             }
 
@@ -182,12 +231,20 @@ impl Follower {
     }
 
     /// Returns when the run has ended.
-    async fn run_script(&self, is_initial: bool, changes: Vec<Change>) {
+    fn record_handled(&self, is_initial: bool) {
+        if !is_initial && let Ok(values) = self.serf.values().list(&self.handler.filter.name) {
+            self.handled.lock().insert(self.key.clone(), digest(values.iter()));
+        }
+    }
+
+    /// Fails if the node has shut down meanwhile: the run may then have been dropped.
+    async fn run_script(&self, is_initial: bool, changes: Vec<Change>) -> Result<(), Closed> {
         let (running, ended) = oneshot::channel();
         let prefix = self.handler.filter.name.clone();
         let event = ValuesEvent { prefix, is_initial, changes, _running: running };
 
         let _ = self.requests.send((self.handler.script.clone(), event));
         let _ = ended.await;
+        if self.serf.state() == NodeState::Shutdown { Err(Closed) } else { Ok(()) }
     }
 }

@@ -13,6 +13,8 @@ pub struct Availability {
     /// `None` if the member is in service.
     problem: Option<Problem>,
     instances: Vec<InstanceState>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    run_id: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -62,7 +64,14 @@ impl Availability {
     #[doc(hidden)]
     pub fn new(problem: Option<Problem>, instances: impl Iterator<Item = (String, Option<Problem>)>) -> Self {
         let instances = instances.map(|(service, problem)| InstanceState { service, problem }).collect();
-        Self { problem, instances }
+        Self { problem, instances, run_id: None }
+    }
+
+    /// For the agent, which adds the ID to its own availability.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_run_id(self, run_id: u64) -> Self {
+        Self { run_id: Some(run_id), ..self }
     }
 
     /// Uses only the status and the tags, which are all that HashiCorp's agent has.
@@ -71,20 +80,33 @@ impl Availability {
         let verdict = Verdict::of_status(member.status()) | Verdict::of_tags_of(member);
         let problem =
             Problem::first(verdict).map(|status| Problem::of_member(status, &failing_checks(member)));
-        Self { problem, instances: Vec::new() }
+        Self { problem, instances: Vec::new(), run_id: None }
     }
 
     /// The availability of a member that is not listed.
     #[must_use]
     pub fn absent() -> Self {
         let problem = Problem { reason: "the member is not listed".to_owned(), is_intended: false };
-        Self { problem: Some(problem), instances: Vec::new() }
+        Self { problem: Some(problem), instances: Vec::new(), run_id: None }
     }
 
     /// Whether the member is alive, reachable and not drained, and passes its own checks.
     #[must_use]
     pub fn is_in_service(&self) -> bool {
         self.problem.is_none()
+    }
+
+    /// Why the member is out of service. `None` if it is in service.
+    #[must_use]
+    pub fn problem(&self) -> Option<&Problem> {
+        self.problem.as_ref()
+    }
+
+    /// A random number that changes with each start of the member's agent. Only the member's own replies have it.
+    /// `None` if the member or the client's agent runs Serfdom 0.1.0 (`f899fae4`).
+    #[must_use]
+    pub fn run_id(&self) -> Option<u64> {
+        self.run_id
     }
 
     /// What was in service `before`, and is not now. Instances count by their service, because a deploy may change

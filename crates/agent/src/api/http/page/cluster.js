@@ -33,7 +33,9 @@ function combine() {
   const listed = new Map(store.members?.map((member) => [member.name, member]));
 
   const instances = [...store.instances?.values() ?? []].map((instance) => {
-    return { ...instance, ...judge(instanceProblems(instance, listed.get(instance.node), onsets)) };
+    const member = listed.get(instance.node);
+    const isDrained = hasOwnDrain(instance, member, onsets);
+    return { ...instance, isDrained, ...judge(instanceProblems(instance, member, onsets)) };
   });
   const byNode = groupBy(instances, (instance) => instance.node);
 
@@ -71,10 +73,12 @@ function judge(problems) {
   return { problems, state: problems[0]?.state ?? "healthy" };
 }
 
-/** The entries with which the failing checks and the drains began. */
+/** The entries with which the failing checks and the drains began. They can be older than the agent's start. */
 class Onsets {
   /** @type {Map<string, HistoryEntry>} */
   #entries = new Map();
+  /** @type {Map<string, Set<string>>} The IDs of the drained services, by node. */
+  #drainedServices = new Map();
 
   /** @param {HistoryEntry[]} history */
   constructor(history) {
@@ -83,7 +87,21 @@ class Onsets {
       const key = `${node}\n${service_id}\n${check}`;
       if (/(^|-)(failing|drained)$/.test(change)) this.#entries.set(key, entry);
       if (/(^|-)(passing|undrained)$/.test(change)) this.#entries.delete(key);
+      this.#followServiceDrains(entry);
     }
+  }
+
+  /** A drain also ends with its service or its member, without an entry of its own. @param {HistoryEntry} entry */
+  #followServiceDrains({ node, change, service_id = "" }) {
+    const ids = this.#drainedServices.get(node);
+    if (change === "service-drained") this.#drainedServices.set(node, (ids ?? new Set()).add(service_id));
+    if (change === "service-undrained" || change === "service-deregistered") ids?.delete(service_id);
+    if (/^(left|forced-out|removed|excluded)$/.test(change) && node !== store.summary?.node) ids?.clear();
+  }
+
+  /** @param {string} node @param {string} serviceId */
+  isServiceDrained(node, serviceId) {
+    return this.#drainedServices.get(node)?.has(serviceId) ?? false;
   }
 
   /** Without an ID it is about the node, and without a check about the drain. @param {string} node */
@@ -131,6 +149,15 @@ function drain(texts, onset) {
   return { state: "drained", ...texts, detail: onset?.reason, since: onset?.time };
 }
 
+/**
+ * All instances of a drained member have the status `drained`. Only the history then shows the drain of a service.
+ * @param {ListedInstance} instance @param {ListedMember | undefined} member @param {Onsets} onsets
+ */
+function hasOwnDrain({ status, node, id }, member, onsets) {
+  if (status !== "drained") return false;
+  return member?.tags.drained !== "true" || onsets.isServiceDrained(node, id);
+}
+
 /** @param {Check} check */
 const isFailing = (check) => check.status === "failing";
 
@@ -152,7 +179,8 @@ function instanceProblems(instance, member, onsets) {
   });
   if (status === "drained" && member?.tags.drained === "true") {
     problems.push(drain({ text: "Member drained" }, onsets.of(node)));
-  } else if (status === "drained") {
+  }
+  if (hasOwnDrain(instance, member, onsets)) {
     const texts = { text: "Service drained", textOnMember: `Service ${id} drained` };
     problems.push(drain(texts, onsets.of(node, id)));
   }

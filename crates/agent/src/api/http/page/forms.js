@@ -11,6 +11,10 @@ export class Form {
   #hasFailed = false;
   #isBusy = false;
 
+  get isBusy() {
+    return this.#isBusy;
+  }
+
   /** @param {string} name */
   get(name) {
     return this.values[name] ?? "";

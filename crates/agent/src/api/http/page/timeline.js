@@ -20,6 +20,8 @@ const KINDS = new Map([
   ["left", ["left", "left"]],
   ["removed", ["left", "removed"]],
   ["forced-out", ["left", "forced out"]],
+  ["excluded", ["left", "excluded by a key rotation"]],
+  ["restarted", ["healthy", "restarted"]],
   ["failed", ["failed", "failed"]],
   ["unreachable", ["unreachable", "unreachable"]],
   ["flapping", ["unreachable", "flapping"]],

@@ -21,6 +21,8 @@ interface ListedMember {
   since: string;
   reason: string;
   protocol: { version: number };
+  /** The version of the program. Absent if it is unknown. */
+  version?: string;
 }
 
 interface Check {
@@ -110,7 +112,10 @@ interface Judged {
   problems: Problem[];
 }
 
-interface Instance extends ListedInstance, Judged {}
+interface Instance extends ListedInstance, Judged {
+  /** Whether the service has a drain of its own. That of its member does not count. */
+  isDrained: boolean;
+}
 
 interface Member extends ListedMember, Judged {
   instances: Instance[];
@@ -148,6 +153,25 @@ interface Route {
   /** The name of the service or the member, or the key. */
   subject: string;
   parameters: Record<string, string>;
+}
+
+// Drains
+
+/** A member, or one of its services. */
+interface DrainTarget {
+  node: string;
+  serviceId?: string;
+  isDrained: boolean;
+}
+
+/** A change of a drain. `isDrained` is the state at its start, so an update does not reverse an open form. */
+interface DrainTask extends DrainTarget {
+  /** The URL of the view that shows the form. */
+  place: string;
+  /** The button that has opened the form. The focus returns to it. */
+  button: HTMLElement;
+  form: import("./forms.js").Form;
+  isDone: boolean;
 }
 
 // Rendering

@@ -6,8 +6,8 @@ use serfdom_client::remote::keys::Options;
 use serfdom_client::remote::services::{Selection, ServiceSettings};
 use serfdom_client::remote::values::Change;
 use serfdom_client::remote::wire::{
-    CopiesRequest, Drain, KeyRequest, MemberCall, NextRequest, OpenRequest, PrefixRequest, Report,
-    RevertRequest, WaitRequest, WatchRequest, WriteRequest, name,
+    CopiesRequest, Drain, KeyRequest, MaintenanceCall, MemberCall, MemberDrain, NextRequest, OpenRequest,
+    PrefixRequest, Report, RestartRequest, RevertRequest, WaitRequest, WatchRequest, WriteRequest, name,
 };
 
 use crate::api::call::{InvalidCall, decode};
@@ -36,6 +36,11 @@ pub(in crate::api::rpc) enum AgentCall {
 
     RotateKey(Options),
     WaitForRotation(WaitRequest),
+
+    MemberStatus(MaintenanceCall<()>),
+    RestartMember(MaintenanceCall<RestartRequest>),
+    DrainMember(MaintenanceCall<MemberDrain>),
+    MemberVersions,
 
     ListServices(Selection),
     ListInstances(Selection),
@@ -84,6 +89,11 @@ impl Call {
 
             name::KEYS_ROTATE => Self::Agent(AgentCall::RotateKey(decode(body)?)),
             name::KEYS_WAIT => Self::Agent(AgentCall::WaitForRotation(decode(body)?)),
+
+            name::MAINTENANCE_STATUS => Self::Agent(AgentCall::MemberStatus(decode(body)?)),
+            name::MAINTENANCE_RESTART => Self::Agent(AgentCall::RestartMember(decode(body)?)),
+            name::MAINTENANCE_DRAIN => Self::Agent(AgentCall::DrainMember(decode(body)?)),
+            name::MAINTENANCE_VERSIONS => Self::Agent(AgentCall::MemberVersions),
 
             name::QUERIES_WATCH => Self::Query(QueryCall::Watch(decode(body)?)),
             name::QUERIES_PROGRESS => Self::Query(QueryCall::Progress(decode(body)?)),

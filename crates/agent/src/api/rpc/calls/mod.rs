@@ -25,6 +25,15 @@ pub(super) async fn execute(core: &Core, call: AgentCall) -> Outcome {
         AgentCall::RotateKey(options) => Ok(encode(&core.rotations().start(options)?)),
         AgentCall::WaitForRotation(last) => Ok(encode(&core.rotations().wait(last.id, last.steps).await?)),
 
+        AgentCall::MemberStatus(call) => Ok(encode(&core.member_status(call.member.as_deref()).await)),
+        AgentCall::RestartMember(call) => {
+            Ok(encode(&core.restart_member(call.member.as_deref(), &call.body).await))
+        }
+        AgentCall::DrainMember(call) => {
+            Ok(encode(&core.drain_member(call.member.as_deref(), &call.body).await))
+        }
+        AgentCall::MemberVersions => Ok(encode(&core.member_versions())),
+
         AgentCall::ListServices(selection) => services::list(core, selection).await,
         AgentCall::ListInstances(selection) => services::instances(core, selection).await,
         AgentCall::FindInstances(selection) => services::find(core, selection).await,

@@ -8,7 +8,7 @@ use super::*;
 use crate::support::files::testing::Directory;
 
 fn bind(path: &Path) -> Result<BoundListener, ListenError> {
-    BoundListener::bind(&RpcAddress::Unix(path.to_owned()))
+    BoundListener::bind(&RpcAddress::Unix(path.to_owned()), &mut KeptSockets::default())
 }
 
 fn bind_error(path: &Path) -> String {

@@ -5,7 +5,6 @@ use serde_json::json;
 use tokio::time::advance;
 
 use super::*;
-use crate::config::Config;
 use crate::core::local::state::DELAY;
 use crate::core::local::task::{LocalTask, RestoredTags};
 use crate::core::local::testing::{config, history, settings, telemetry};
@@ -13,7 +12,7 @@ use crate::support::files::testing::Directory;
 
 async fn running(config: &Config) -> (LocalTask, Serf) {
     let tags = RestoredTags::read(config).expect("no drain");
-    let starting = tags.start_checks(config, telemetry(), history()).expect("no file");
+    let starting = tags.start_checks(config, None, telemetry(), history()).expect("no file");
 
     let (serf, _) = Serf::start(config.node.clone()).await.expect("it starts");
     (starting.attach(&serf).await, serf)
@@ -65,4 +64,31 @@ async fn call_ends_if_the_task_is_gone() {
 
     let result = node.register(settings("web", 80, json!([]))).await;
     assert!(matches!(result, Err(RegistryError::ShuttingDown)), "{result:?}");
+}
+
+#[tokio::test]
+async fn first_member_state_after_a_handover_is_that_of_the_last_agent() {
+    let config = config(&json!({"bind": "127.0.0.1:0"}));
+    let (task, old) = running(&config).await;
+
+    // The records move to the further parts, and stay there although the rest would fit into part 0.
+    for name in ["web", "db"] {
+        let mut service = settings(name, 80, json!([{"ttl": "1h"}]));
+        service.meta.insert("text".into(), "x".repeat(40_000));
+        task.node().register(service).await.expect("there is room");
+    }
+    task.node().deregister("db").await.expect("known");
+    let handover = task.node().handover().await;
+
+    let tags = RestoredTags::read(&config).expect("no drain");
+    let starting = tags.start_checks(&config, Some(handover), telemetry(), history()).expect("no file");
+    let (new, _) = Serf::start(config.node.clone()).await.expect("it starts");
+    new.member_states().update_parts(starting.first_member_state()).await.expect("there is room");
+
+    let wanted = old.member_states().local();
+    assert_eq!(wanted.further_parts().len(), 1);
+    assert!(new.member_states().local() == wanted);
+
+    let _task = starting.attach(&new).await;
+    assert!(new.member_states().local() == wanted);
 }

@@ -8,10 +8,11 @@ use tokio::time::Instant;
 
 use crate::checks::Check;
 use crate::checks::outcome::Outcome;
-use crate::checks::service::{Kind, OnRegistration, Origin, ServiceCheck, public_line};
+use crate::checks::service::{Kind, OnRegistration, Origin, ServiceCheck, public_line, public_reason};
 use crate::checks::state::State;
 use crate::config::service::Definition;
 use crate::core::local::error::InvalidChange;
+use crate::core::local::handover::{HandedCheck, HandedService};
 use crate::core::local::stored::StoredService;
 use crate::model::service::{CheckResult, CheckStatus, Service};
 
@@ -31,6 +32,8 @@ pub(super) struct RunningCheck {
     expires_at: Option<Instant>,
     /// `None` while the check passes.
     failing_since: Option<Instant>,
+    /// When the next attempt is due. `None` before the first result.
+    pub(super) next_attempt: Option<Instant>,
     /// Whether its attempts are requested.
     is_started: bool,
 }
@@ -123,7 +126,7 @@ impl Entry {
     pub(super) fn restore(&mut self, stored: &StoredService) {
         if stored.is_drained {
             self.is_drained = true;
-            self.drain_reason = public_line(&stored.drain_reason);
+            self.drain_reason = public_reason(&stored.drain_reason);
         }
 
         for running in self.checks.iter_mut().filter(|running| running.ttl().is_some()) {
@@ -131,6 +134,31 @@ impl Entry {
                 running.state = State::of(&Outcome::new(outcome.status, public_line(&outcome.output)));
             }
         }
+    }
+
+    pub(super) fn handover(&self, now: Instant) -> HandedService {
+        let mut handed = HandedService::of(&self.definition);
+        handed.is_drained = self.is_drained;
+        handed.drain_reason.clone_from(&self.drain_reason);
+
+        for running in &self.checks {
+            handed.checks.insert(running.check.name.clone(), running.handover(now));
+        }
+        handed
+    }
+
+    /// The entry that the last agent had for this definition. No attempt of it is requested yet.
+    pub(super) fn from_handover(definition: Definition, handed: &HandedService, now: Instant) -> Self {
+        let mut entry = Self::new(definition, None, now);
+        entry.is_drained = handed.is_drained;
+        entry.drain_reason.clone_from(&handed.drain_reason);
+
+        for running in &mut entry.checks {
+            if let Some(check) = handed.checks.get(&running.check.name) {
+                running.take_over(check, now);
+            }
+        }
+        entry
     }
 
     /// The positions of the checks that a report is for: the one with this name, or all that have a `ttl`.
@@ -175,7 +203,14 @@ impl RunningCheck {
             Kind::Reports { first_status, .. } => State::of(&Outcome::new(first_status, "")),
         };
 
-        let mut running = Self { check, state, expires_at: None, failing_since: None, is_started: false };
+        let mut running = Self {
+            check,
+            state,
+            expires_at: None,
+            failing_since: None,
+            next_attempt: None,
+            is_started: false,
+        };
         running.restart_clocks(now);
         running
     }
@@ -213,7 +248,7 @@ impl RunningCheck {
     }
 
     /// Grants the whole `ttl` and `remove_after` from now on.
-    pub(super) fn restart_clocks(&mut self, now: Instant) {
+    fn restart_clocks(&mut self, now: Instant) {
         if self.state.is_failing() {
             self.expires_at = None;
             self.failing_since = Some(now);
@@ -223,12 +258,67 @@ impl RunningCheck {
         }
     }
 
+    /// Moves the deadlines, for a time in which no report could arrive.
+    pub(super) fn delay_clocks(&mut self, delay: Duration) {
+        self.expires_at = self.expires_at.map(|time| time + delay);
+        self.failing_since = self.failing_since.map(|time| time + delay);
+    }
+
+    /// Prepares a start without a handover. `report_age` is the time since the last report, if it is stored.
+    pub(super) fn resume(&mut self, report_age: Option<Duration>, now: Instant) {
+        let Some(ttl) = self.ttl() else {
+            // The first status was true at the registration, and the service may have died since.
+            self.state = State::without_result(true);
+            self.restart_clocks(now);
+            return;
+        };
+
+        let rest = ttl.saturating_sub(report_age.unwrap_or_default());
+        if rest.is_zero() && !self.state.is_failing() {
+            let error = format!("no report within {} before the start of the agent", GoDuration::from(ttl));
+            self.state = State::of(&Outcome::new(CheckStatus::Failing, error));
+        }
+
+        self.restart_clocks(now);
+        if !self.state.is_failing() {
+            self.expires_at = Some(now + rest);
+        }
+    }
+
+    fn handover(&self, now: Instant) -> HandedCheck {
+        HandedCheck {
+            state: (&self.state).into(),
+            next_attempt_in: self.next_attempt.map(|time| time.saturating_duration_since(now)),
+            expires_in: self.expires_at.map(|time| time.saturating_duration_since(now)),
+            failing_for: self.failing_since.map(|time| now.saturating_duration_since(time)),
+        }
+    }
+
+    /// A clock that the handover lacks starts anew.
+    fn take_over(&mut self, handed: &HandedCheck, now: Instant) {
+        self.state = State::from(&handed.state);
+        self.restart_clocks(now);
+
+        if let (Some(time), Some(check)) = (handed.next_attempt_in, self.check.attempts()) {
+            self.next_attempt = Some(now + time.min(check.every));
+        }
+        if let (Some(time), Some(ttl)) = (handed.expires_in, self.ttl()) {
+            self.expires_at = Some(now + time.min(ttl));
+        }
+        if let Some(since) = handed.failing_for.and_then(|time| now.checked_sub(time)) {
+            self.failing_since = Some(since);
+        }
+    }
+
     /// Records the result of an attempt, or a report. Returns whether it is the first one or changes the status.
     pub(super) fn record(&mut self, outcome: &Outcome, now: Instant) -> bool {
         let outcome = Outcome::new(outcome.status, self.check.public_error(&outcome.output));
 
         let has_changed = match &self.check.kind {
-            Kind::Attempts { check, .. } => self.state.record_outcome(check, &outcome),
+            Kind::Attempts { check, .. } => {
+                self.next_attempt = Some(now + check.every);
+                self.state.record_outcome(check, &outcome)
+            }
             Kind::Reports { ttl, .. } => {
                 let before = self.state.status();
                 self.state = State::of(&outcome);

@@ -143,7 +143,7 @@ fn restored_report_of_a_consul_client_prevents_the_removal() {
     let mut table = table();
     let stored = Stored { services: [("web".into(), first_run.stored("web"))].into(), ..Stored::default() };
     table.restore(&stored, &Ok(()), &[], start);
-    table.restart_clocks(start);
+    table.resume(None, start);
 
     assert_eq!(table.next_deadline(), Some(start + 600 * SECOND));
 }

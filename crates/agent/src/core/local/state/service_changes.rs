@@ -137,6 +137,14 @@ impl Local {
         }
     }
 
+    /// Fails the changes that are not in effect yet, also those that are being stored.
+    pub(super) fn abandon_service_changes(&mut self) {
+        self.service_changes.fail_all(|| RegistryError::ShuttingDown);
+        for registration in mem::take(&mut self.storing_services).registrations {
+            let _ = registration.client.send(Err(RegistryError::ShuttingDown));
+        }
+    }
+
     fn enqueue(&mut self, change: ServiceChange, now: Instant) -> oneshot::Receiver<ServiceResult> {
         if let Err(error) = self.check_running() {
             return rejected(error);

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::queue::rejected;
 use super::{Local, Phase};
-use crate::checks::service::public_line;
+use crate::checks::service::public_reason;
 use crate::core::local::actions::{Target, Write, WriteError};
 use crate::core::local::error::TagsError;
 use crate::core::local::replies::{Client, Reply, TagsResult, Volatile};
@@ -59,6 +59,14 @@ impl Local {
             (None, Ok(())) => {}
         }
         self.advance_tag_changes(now);
+    }
+
+    /// Fails the changes that are not in effect yet, also the one that is being stored.
+    pub(super) fn abandon_tag_changes(&mut self) {
+        self.tag_changes.fail_all(|| TagsError::ShuttingDown);
+        if let Some(storing) = self.storing_tags.take() {
+            let _ = storing.client.send(Err(TagsError::ShuttingDown));
+        }
     }
 
     fn advance_tag_changes(&mut self, now: Instant) {
@@ -114,7 +122,7 @@ impl Local {
 
     /// Returns whether the reason has changed. A node that cannot have a member state has none.
     fn set_drain_reason(&mut self, reason: &str, now: Instant) -> bool {
-        let reason = if self.check_node().is_ok() { public_line(reason) } else { String::new() };
+        let reason = if self.check_node().is_ok() { public_reason(reason) } else { String::new() };
         if self.drain_reason == reason {
             return false;
         }

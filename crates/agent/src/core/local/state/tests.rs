@@ -1,5 +1,7 @@
 //! Full disks, slow disks, races and clients that disconnect. The test ends each write.
 
+mod restart;
+
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
@@ -11,7 +13,7 @@ use crate::config::reload;
 use crate::core::local::actions::Target::{DrainFile, MemberState, ServicesFile, TagsFile};
 use crate::core::local::replies::ServiceResult;
 use crate::core::local::services::Report;
-use crate::core::local::testing::{config, history, loaded, registration, telemetry};
+use crate::core::local::testing::{config, consul_registration, history, loaded, registration, telemetry};
 
 const FULL: &str = "no space left on device";
 
@@ -29,18 +31,21 @@ struct Bench {
 
 impl Bench {
     fn new(files: &[Target]) -> Self {
-        let tags = LocalTags::from_configuration(Tags::new(), String::new());
-        let restored = Restored { files: files.to_vec(), tags, stored: Stored::default() };
-        let now = Instant::now();
+        Self::start(&json!({}), restored(files))
+    }
 
-        let mut local = Local::new(&config(&json!({})), restored, telemetry(), history(), now);
+    fn start(settings: &Value, restored: Restored) -> Self {
+        let (now, stored) = (Instant::now(), restored.stored.clone());
+
+        let mut local = Local::new(&config(settings), restored, telemetry(), history(), now);
+        local.first_tags();
         local.attach(now);
         let mut bench = Self {
             local,
             now,
             running: BTreeMap::new(),
             written: BTreeMap::new(),
-            stored: Stored::default(),
+            stored,
             announcement: Announcement::default(),
         };
         bench.settle();
@@ -92,6 +97,13 @@ impl Bench {
         self.local.register(Box::new(move |_| Ok(definition.clone())), self.now)
     }
 
+    /// Registers a service, and completes its writes.
+    fn add(&mut self, definition: Definition) {
+        let client = self.local.register(Box::new(move |_| Ok(definition.clone())), self.now);
+        self.settle();
+        reply(client).expect("registered");
+    }
+
     fn set_tag(&mut self, key: &str, value: &str) -> oneshot::Receiver<TagsResult> {
         let set = Tags::from([(key.into(), value.into())]);
         self.local.change_tags(TagChange { set, ..TagChange::default() }, self.now)
@@ -120,6 +132,12 @@ impl Bench {
     }
 }
 
+/// A first start with these files.
+fn restored(files: &[Target]) -> Restored {
+    let tags = LocalTags::from_configuration(Tags::new(), String::new());
+    Restored { files: files.to_vec(), tags, stored: Stored::default(), report_age: None, handover: None }
+}
+
 fn reply<T>(mut receiver: oneshot::Receiver<T>) -> T {
     receiver.try_recv().expect("a reply")
 }
@@ -141,8 +159,7 @@ fn unused_node_writes_no_file_and_has_no_deadline() {
 fn starting_node_writes_nothing() {
     let mut stored = Stored::default();
     stored.services.entry("gone".into()).or_default().is_drained = true;
-    let tags = LocalTags::from_configuration(Tags::new(), String::new());
-    let restored = Restored { files: vec![ServicesFile], tags, stored };
+    let restored = Restored { stored, ..restored(&[ServicesFile]) };
 
     let now = Instant::now();
     let mut local = Local::new(&config(&json!({})), restored, telemetry(), history(), now);
@@ -264,6 +281,32 @@ fn reload_takes_the_id_of_a_registration_that_is_being_stored() {
     assert!(matches!(reply(client), Err(RegistryError::Configured(_))));
     assert!(bench.stored_ids().is_empty());
     assert_eq!(bench.announcement.services[0].port, 81);
+}
+
+#[test]
+fn reload_with_the_check_id_of_a_registered_service_is_rejected() {
+    let mut bench = Bench::new(&[]);
+    bench.add(consul_registration(json!({"Name": "db", "Check": {"CheckID": "service:web", "TTL": "1h"}})));
+
+    let settings = json!({"services": [{"name": "web", "port": 80, "checks": [{"ttl": "1h"}]}]});
+    let plan = reload::plan(&config(&json!({})), loaded(&settings)).expect("valid");
+
+    let message = bench.local.check_reload(&plan).expect_err("the ID is taken").to_string();
+    assert!(message.contains("a check of the service 'db' has the ID 'service:web' too"), "{message}");
+    assert!(bench.local.check_restart(&config(&settings)).is_err());
+}
+
+#[test]
+fn long_reason_of_a_service_drain_is_stored_and_announced() {
+    let mut bench = Bench::new(&[ServicesFile]);
+    bench.add(registration("web", 80, json!([])));
+
+    let reason = "x".repeat(512);
+    bench.local.set_drain("web", true, &reason, bench.now);
+    bench.settle();
+
+    assert_eq!(bench.stored.services["web"].drain_reason, reason);
+    assert_eq!(bench.announcement.services[0].details().drain_reason, reason);
 }
 
 #[test]

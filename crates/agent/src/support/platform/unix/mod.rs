@@ -4,6 +4,7 @@ pub(crate) mod files;
 pub(crate) mod open_files;
 pub(crate) mod process;
 pub(crate) mod reaper;
+pub(crate) mod restart;
 pub(crate) mod socket;
 pub(crate) mod systemd;
 

@@ -31,6 +31,13 @@ pub(crate) fn raise_limit() {
     }
 }
 
+/// Undoes [`raise_limit`], for the program that replaces this one.
+pub(super) fn restore_limit() {
+    if let Some(soft) = INHERITED.get() {
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(*soft), ..getrlimit(Resource::Nofile) });
+    }
+}
+
 /// The number of files that the agent may open. It is the largest number if there is no limit.
 pub(crate) fn limit() -> usize {
     let limit = getrlimit(Resource::Nofile).current;

@@ -1,6 +1,6 @@
 //! The shell, the processes of a script, and the resources of this process.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -20,6 +20,9 @@ pub(crate) const SHELL: &str = "/bin/sh";
 /// Sets the soft limit of open files to `$1`, and then runs the script in `$2` with the shell in `$0`.
 const WITH_FILE_LIMIT: &str = r#"ulimit -S -n "$1" 2>/dev/null; exec "$0" -c "$2""#;
 
+/// Set if the standard input has the parcel of the previous process.
+pub(super) const RESTART_VARIABLE: &str = "SERFDOM_RESTART";
+
 /// One end of a pipe.
 pub(crate) type OwnedPipe = OwnedFd;
 
@@ -34,10 +37,11 @@ pub(crate) fn shell(script: &str) -> Command {
 }
 
 /// Creates the command that runs a program without a shell.
-pub(crate) fn direct(program: &str) -> Command {
+pub(crate) fn direct(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     // The service manager has set these for this process only.
     command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC").env_remove("WATCHDOG_PID");
+    command.env_remove("LISTEN_FDNAMES").env_remove(RESTART_VARIABLE);
     command
 }
 

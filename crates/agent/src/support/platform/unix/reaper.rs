@@ -1,7 +1,7 @@
 //! Reaps orphaned processes where the agent is process 1, as in a container without an init program.
 //!
 //! When a process ends, its children become children of process 1. Each of them stays a zombie after its end
-//! until process 1 waits for it.
+//! until process 1 waits for it. A restarted agent likewise has the children of the agent before it.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -51,6 +51,24 @@ pub(crate) fn start() -> io::Result<()> {
         loop {
             reap_orphans();
             child_ended.recv().await;
+        }
+    });
+    Ok(())
+}
+
+/// Reaps the children that this process has had since before its `exec`. Call it before it starts any.
+pub(crate) fn reap_inherited() -> io::Result<()> {
+    let is_running_child = |process: &Pid| matches!(waitpid(Some(*process), WaitOptions::NOHANG), Ok(None));
+    let mut child_ended = signal(SignalKind::child())?;
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let mut running: Vec<Pid> = entries
+        .filter_map(|entry| Pid::from_raw(process_id(&entry)?.cast_signed()))
+        .filter(is_running_child)
+        .collect();
+
+    tokio::spawn(async move {
+        while !running.is_empty() && child_ended.recv().await.is_some() {
+            running.retain(is_running_child);
         }
     });
     Ok(())

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rustix::fs::{Mode, fchmod};
-use socket2::{Domain, SockAddr, Socket, Type};
+use socket2::{Domain, SockAddr, SockRef, Socket, Type};
 pub(crate) use tokio::net::{UnixListener, UnixStream};
 
 use crate::support::files::directory_of;
@@ -62,6 +62,17 @@ pub(crate) fn bind(path: &Path, backlog: u16) -> Result<(UnixListener, SocketFil
     let _lock = lock_directory(directory_of(path));
     remove_dead_socket(path)?;
     make_socket(path, backlog).map_err(system_error)
+}
+
+/// Takes over the listener of the previous process. `None` if its file is gone, so that no client can reach it.
+pub(crate) fn adopt(path: &Path, socket: Socket) -> Option<(UnixListener, SocketFile)> {
+    let found = path.symlink_metadata().ok().filter(|found| found.file_type().is_socket())?;
+    let listener = UnixListener::from_std(socket.into()).ok()?;
+    Some((listener, SocketFile { path: path.to_owned(), identity: (found.dev(), found.ino()) }))
+}
+
+pub(crate) fn copy(listener: &UnixListener) -> io::Result<Socket> {
+    SockRef::from(listener).try_clone()
 }
 
 /// Fails if the path is taken by anything else.

@@ -2,11 +2,14 @@
 //! and watchdog. Without `NOTIFY_SOCKET` in the environment nothing is sent, and no task is started.
 
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::OsStringExt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use sd_notify::NotifyState;
 use serfdom::{Event, Events, NodeState, Serf};
 use socket2::{Domain, SockAddr, Socket, Type};
@@ -111,14 +114,19 @@ async fn send_in_order(socket: OsString, message: String) -> io::Result<()> {
     // The call blocks while the manager does not read.
     let task = spawn_blocking(move || {
         let _lock = lock;
-        notify(socket, &message)
+        notify(socket, &message, None)
     });
     task.await?
 }
 
+/// Sends a message with a descriptor, and blocks meanwhile. It does nothing without a manager.
+pub(super) fn send_now(message: &str, descriptor: Option<BorrowedFd<'_>>) -> io::Result<()> {
+    manager_socket().map_or(Ok(()), |socket| notify(socket, message, descriptor))
+}
+
 /// Sends a datagram to a socket: a path, or `@` and a name in the abstract namespace. `sd_notify` supports
 /// only paths.
-fn notify(socket: OsString, message: &str) -> io::Result<()> {
+fn notify(socket: OsString, message: &str, descriptor: Option<BorrowedFd<'_>>) -> io::Result<()> {
     let mut name = socket.into_vec();
     if name.starts_with(b"@") {
         name[0] = 0;
@@ -126,7 +134,14 @@ fn notify(socket: OsString, message: &str) -> io::Result<()> {
     let address = SockAddr::unix(OsString::from_vec(name))?;
 
     let sender = Socket::new(Domain::UNIX, Type::DGRAM, None)?;
-    sender.send_to(message.as_bytes(), &address)?;
+    sender.connect(&address)?;
+
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    if descriptor.is_some() {
+        control.push(SendAncillaryMessage::ScmRights(descriptor.as_slice()));
+    }
+    sendmsg(&sender, &[IoSlice::new(message.as_bytes())], &mut control, SendFlags::empty())?;
     Ok(())
 }
 

@@ -27,7 +27,7 @@ export function activityView({ parameters: { q } }) {
   const list = timeline(changes, { limit: EVENTS_MAX, none: q ? "Nothing matches" : "No changes yet" });
 
   return [
-    heading("Activity", "Changes since the agent started. Events and queries since this page opened."),
+    heading("Activity", "Changes from the agent's history. Events and queries since this page opened."),
     panel(
       "Newest first",
       [searchBox("Search activity", "Member, service or event"), pause],

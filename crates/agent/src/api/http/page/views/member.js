@@ -2,6 +2,7 @@
 
 import { roundTrip } from "../cluster.js";
 import { h } from "../dom.js";
+import { DRAIN_COLUMN, drainPanel, instanceDrainCell, memberDrainButton } from "../drain.js";
 import * as parts from "../parts.js";
 import { href } from "../router.js";
 import { store } from "../store.js";
@@ -17,13 +18,14 @@ export function memberView({ members }, { subject }) {
   const history = parts.panel(
     "History",
     null,
-    timeline(changes, { limit: CHANGES_MAX, none: "No changes since this agent started", hasNames: false }),
+    timeline(changes, { limit: CHANGES_MAX, none: "No changes yet", hasNames: false }),
   );
 
   if (!member) {
     const absent = parts.empty("This agent lists no such member", h("a", { href: href("members") }, "See all members"));
     return [
       parts.heading(parts.untrusted(subject), "Member"),
+      drainPanel(),
       h("div.panel", null, absent),
       changes.length > 0 && history,
     ];
@@ -32,11 +34,18 @@ export function memberView({ members }, { subject }) {
   const problems = member.problems.length > 0 &&
     parts.panel("Reasons", null, h("div.body", null, parts.reasons(member.problems)));
   return [
-    parts.heading([parts.untrusted(member.name), " ", parts.badge(member.state)], [
-      "Member at ",
-      parts.untrusted(member.addr),
-    ]),
-    h("div.columns", null, h("div", null, problems, servicesPanel(member), history), h("div", null, details(member))),
+    parts.heading(
+      [parts.untrusted(member.name), " ", parts.badge(member.state)],
+      ["Member at ", parts.untrusted(member.addr)],
+      memberDrainButton(member),
+    ),
+    drainPanel(),
+    h(
+      "div.columns.member",
+      null,
+      h("div", null, problems, servicesPanel(member), history),
+      h("div", null, details(member)),
+    ),
   ];
 }
 
@@ -53,12 +62,13 @@ function servicesPanel({ instances }) {
       parts.untrusted(parts.endpoint(it)),
       parts.checks(it.checks.filter((check) => check.scope === "service")),
       parts.tags([...it.tags, ...pairs(it.meta)]),
+      ...instanceDrainCell(it),
     )
   );
   return parts.panel(
     "Services",
     null,
-    parts.table("Services", ["Service", "State", "Endpoint", "Checks", "Tags"], rows),
+    parts.table("Services", ["Service", "State", "Endpoint", "Checks", "Tags", ...DRAIN_COLUMN], rows),
   );
 }
 
@@ -72,6 +82,7 @@ function details(member) {
   const rows = [
     ["Status", [member.status, " ", parts.since(member.since), h("p.muted", null, parts.untrusted(member.reason))]],
     ["Round trip", roundTrip(member)],
+    ["Version", member.version ? parts.untrusted(member.version) : h("span.muted", null, "unknown")],
     ["Protocol", `${member.protocol.version}`],
     ["Tags", tags.length ? tags : h("span.muted", null, "none")],
   ];

@@ -16,7 +16,7 @@ export function membersView({ members }, { parameters }) {
   const found = search(members, parameters.q, memberTexts).filter((member) => !state || hasState(member, state));
   const { shown, more } = parts.firstRows(found);
 
-  const columns = ["Name", "State", "Address", "Services", "Tags", "Round trip"];
+  const columns = ["Name", "State", "Address", "Services", "Tags", "Version", "Round trip"];
   const none = parts.empty("No member matches", h("a", { href: href("members") }, "Show all members"));
   const size = found.length < members.length ? `${number(found.length)} of ` : "";
   return [
@@ -45,6 +45,7 @@ function memberRow(member) {
     parts.untrusted(member.addr),
     services,
     parts.tags(pairs(member.tags).filter((tag) => !isState(tag))),
+    h("span.muted.version", null, parts.untrusted(member.version ?? "–")),
     h("span.muted", null, roundTrip(member)),
   );
 }

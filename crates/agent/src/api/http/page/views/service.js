@@ -1,6 +1,7 @@
 // One service: its instances, and its history.
 
 import { h } from "../dom.js";
+import { DRAIN_COLUMN, drainPanel, instanceDrainCell } from "../drain.js";
 import * as parts from "../parts.js";
 import { href, hrefWith } from "../router.js";
 import { store } from "../store.js";
@@ -17,7 +18,7 @@ export function serviceView({ services }, { subject, parameters }) {
   if (!service) {
     const overview = h("a", { href: href("") }, "See all services");
     const absent = store.instances ? parts.empty("No member has this service", overview) : parts.awaitedServices();
-    return [parts.heading(parts.untrusted(subject), "Service"), h("div.panel", null, absent)];
+    return [parts.heading(parts.untrusted(subject), "Service"), drainPanel(), h("div.panel", null, absent)];
   }
 
   const { name, state, available, instances } = service;
@@ -37,6 +38,7 @@ export function serviceView({ services }, { subject, parameters }) {
       subtitle,
       h("div.share", null, count, parts.bar(instances)),
     ),
+    drainPanel(),
     instancesPanel(search(instances, parameters.q, textsOf)),
     parts.panel("History", null, timeline(changesOf(service), { limit: CHANGES_MAX, none: "No changes yet" })),
   ];
@@ -59,10 +61,11 @@ function instancesPanel(instances) {
       [parts.untrusted(parts.endpoint(it)), it.weight !== 1 && h("span.muted", null, ` weight ${it.weight}`)],
       parts.checks(it.checks),
       parts.tags([...it.tags, ...pairs(it.meta)]),
+      ...instanceDrainCell(it),
     )
   );
 
-  const columns = ["Member", "State", "Endpoint", "Checks", "Tags and metadata"];
+  const columns = ["Member", "State", "Endpoint", "Checks", "Tags and metadata", ...DRAIN_COLUMN];
   const list = rows.length ? parts.table("Instances", columns, rows) : parts.empty("No instance matches");
   return parts.panel("Instances", parts.searchBox("Search instances", "Member, state, tag or key=value"), list, more);
 }

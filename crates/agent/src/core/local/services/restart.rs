@@ -1,0 +1,130 @@
+//! The checks and clocks of the services across a restart, with a handover and without one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::entry::Entry;
+use super::{Services, log_omission, log_replacement};
+use crate::config::service::Definition;
+use crate::config::service::admission::AdmissionError;
+use crate::core::local::handover::HandedService;
+use crate::core::local::stored::Stored;
+use crate::model::service::CheckResult;
+
+impl Services {
+    /// Follows [`Self::restore`]. `report_age` is the time since the last report of an earlier run, if it is stored.
+    pub(in crate::core::local) fn resume(&mut self, report_age: Option<Duration>, now: Instant) {
+        for id in self.ids(|entry| !entry.checks.is_empty()) {
+            let before = self.stored(&id);
+            self.entries.change(&id, |entry| {
+                for running in &mut entry.checks {
+                    running.resume(report_age, now);
+                }
+            });
+
+            if self.stored(&id) != before {
+                log::warn!(target: "agent", "service '{id}' starts as failing: its last report is older than its ttl");
+                self.effects.save_service(&id);
+            }
+            self.update_metrics(&id);
+        }
+
+        // Otherwise each restart would extend the last report.
+        if report_age.is_some() {
+            self.effects.renews_ttl = false;
+        }
+    }
+
+    /// Moves the end of each `ttl` and `remove_after`, for a time in which no report could arrive.
+    pub(in crate::core::local) fn delay_clocks(&mut self, delay: Duration) {
+        for id in self.ids(|entry| !entry.checks.is_empty()) {
+            self.entries.change(&id, |entry| {
+                for running in &mut entry.checks {
+                    running.delay_clocks(delay);
+                }
+            });
+        }
+    }
+
+    /// `None` for a check whose attempt is due at once.
+    pub(in crate::core::local) fn next_attempt(&self, id: &str, name: &str) -> Option<Instant> {
+        self.entries.get(id)?.checks.iter().find(|running| running.check.name == name)?.next_attempt
+    }
+
+    pub(in crate::core::local) fn handover(&self, now: Instant) -> BTreeMap<String, HandedService> {
+        self.entries.iter().map(|entry| (entry.definition.id().to_owned(), entry.handover(now))).collect()
+    }
+
+    /// Adds the configured services. Each replaces the one of the last agent, as at a reload.
+    pub(in crate::core::local) fn take_over_configured(
+        &mut self,
+        configured: &[Definition],
+        handed: &BTreeMap<String, HandedService>,
+        now: Instant,
+    ) {
+        for definition in configured {
+            let previous = handed.get(definition.id()).map(|service| {
+                // A file of the old definition may be gone. The checks then keep their states by name.
+                let old = service.definition().unwrap_or_else(|_| definition.clone());
+                Entry::from_handover(old, service, now)
+            });
+            self.insert_after(definition.clone(), previous, now);
+        }
+    }
+
+    /// Adds the registered services of the last agent, by the rules of [`Self::restore`]. Returns the IDs of those that
+    /// it leaves out.
+    pub(in crate::core::local) fn take_over_registered(
+        &mut self,
+        handed: &BTreeMap<String, HandedService>,
+        node: &Result<(), AdmissionError>,
+        node_checks: &[CheckResult],
+        now: Instant,
+    ) -> BTreeSet<String> {
+        let mut omitted = BTreeSet::new();
+        for (id, service) in handed.iter().filter(|(_, service)| service.is_registered) {
+            if self.entries.get(id).is_some() {
+                log_replacement(id);
+                continue;
+            }
+
+            let result = match node {
+                Ok(()) => self.take_over_registration(service, node_checks, now),
+                Err(problem) => Err(problem.to_string()),
+            };
+            if let Err(problem) = result {
+                log_omission(id, problem);
+                omitted.insert(id.clone());
+            }
+        }
+        omitted
+    }
+
+    fn take_over_registration(
+        &mut self,
+        service: &HandedService,
+        node_checks: &[CheckResult],
+        now: Instant,
+    ) -> Result<(), String> {
+        let definition = service.definition()?;
+        self.entries.check_room(&definition, node_checks).map_err(|error| error.to_string())?;
+
+        let previous = Entry::from_handover(definition.clone(), service, now);
+        self.insert_after(definition, Some(previous), now);
+        Ok(())
+    }
+
+    /// Requests a write of the services that the file lacks or has in another state, except for the omitted ones.
+    pub(in crate::core::local) fn save_differences(&mut self, file: &Stored, omitted: &BTreeSet<String>) {
+        let mut ids = self.ids(|_| true);
+        ids.extend(file.services.keys().filter(|id| !omitted.contains(*id)).cloned());
+
+        for id in ids {
+            if self.stored(&id) != file.services.get(&id).cloned().unwrap_or_default() {
+                self.effects.save_service(&id);
+            }
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! `history.log`: a header, and then one entry in each line. `docs/troubleshooting.md` describes the format.
+//!
+//! Reading changes nothing, because it precedes the lock of the data directory. Only the agent's user can read the
+//! file: the output of checks may have secrets.
+
+#[cfg(test)]
+mod tests;
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use serfdom::Name;
+
+use super::entry::{Entry, shortened};
+use super::queue::Queues;
+use super::stored::{StoredEntry, StoredName};
+use crate::support::files::FileError;
+use crate::support::text::{logged_name, os_error};
+
+const FILE_NAME: &str = "history.log";
+/// The format that this program writes, and the newest that it reads.
+const FORMAT: u32 = 1;
+/// Maximum length of a line, in bytes. The longest entry fits, also if JSON escapes each of its bytes.
+const LINE_MAX: u64 = 32 << 10;
+/// The file is rewritten when it has this many times its length after the last rewrite, and [`REWRITE_MIN`] bytes.
+const REWRITE_FACTOR: u64 = 4;
+const REWRITE_MIN: u64 = 256 << 10;
+
+#[derive(Deserialize, Serialize)]
+struct Header {
+    format: u32,
+    /// The node that has seen the entries.
+    node: Option<StoredName>,
+    /// The number of entries that were dropped before the first line.
+    #[serde(default)]
+    dropped: u64,
+}
+
+/// Why a file is kept under another name.
+#[derive(Debug, thiserror::Error)]
+enum Unusable {
+    #[error("cannot be read: {}", os_error(.0))]
+    Unreadable(#[from] io::Error),
+    #[error("is damaged in line {0}")]
+    Damaged(u64),
+    #[error("has format {0}, and this version reads format {FORMAT}")]
+    Newer(u32),
+    #[error("belongs to the node {}", logged_name(.0.as_bytes()))]
+    OtherNode(Name),
+}
+
+impl Unusable {
+    /// The new name of the file is `history.log.LABEL-N`.
+    fn label(&self) -> &'static str {
+        match self {
+            Self::Unreadable(_) | Self::Damaged(_) => "damaged",
+            Self::Newer(_) => "newer",
+            Self::OtherNode(_) => "copied",
+        }
+    }
+}
+
+pub(super) struct HistoryFile {
+    path: PathBuf,
+    node: Name,
+    /// Present until the file that the start has found is renamed. It is not overwritten before.
+    unusable: Option<Unusable>,
+    /// `None` until the first write, and after a failed one.
+    lengths: Option<Lengths>,
+}
+
+/// The lengths of the file as this process has written it, in bytes.
+#[derive(Clone, Copy)]
+struct Lengths {
+    rewritten: u64,
+    current: u64,
+}
+
+impl HistoryFile {
+    /// Reads the intact entries of the file. A missing file has none, and neither has that of another node.
+    pub(super) fn open(data_dir: &Path, node: &Name) -> (Self, Queues) {
+        let (path, node) = (data_dir.join(FILE_NAME), shortened(node));
+
+        let mut queues = Queues::default();
+        let unusable = read(&path, &node, &mut queues).err();
+        (Self { path, node, unusable, lengths: None }, queues)
+    }
+
+    /// Whether the next write can be an [append](Self::append). Not if another program has changed the file.
+    pub(super) fn takes_lines(&self) -> bool {
+        let Some(Lengths { rewritten, current }) = self.lengths else { return false };
+        current <= (REWRITE_FACTOR * rewritten).max(REWRITE_MIN)
+            && fs::metadata(&self.path).is_ok_and(|metadata| metadata.len() == current)
+    }
+
+    /// Adds lines. It does not wait until they are on the disk.
+    pub(super) fn append(&mut self, entries: &[Entry]) -> Result<(), FileError> {
+        let lengths = self.lengths.take();
+
+        let mut lines = Vec::new();
+        push_entries(&mut lines, entries);
+        let file = OpenOptions::new().append(true).open(&self.path);
+        file.and_then(|mut file| file.write_all(&lines)).map_err(FileError::of("write", &self.path))?;
+
+        self.lengths = lengths.map(|old| Lengths { current: old.current + lines.len() as u64, ..old });
+        Ok(())
+    }
+
+    /// Replaces all lines. After an error, the file has its former content.
+    pub(super) fn rewrite(&mut self, entries: &[Entry], dropped: u64) -> Result<(), FileError> {
+        self.lengths = None;
+        self.set_aside_if_unusable()?;
+
+        let mut lines = Vec::new();
+        push_line(&mut lines, &Header { format: FORMAT, node: Some(StoredName::of(&self.node)), dropped });
+        push_entries(&mut lines, entries);
+        serfdom::files::replace(&self.path, &lines).map_err(FileError::of("write", &self.path))?;
+
+        let length = lines.len() as u64;
+        self.lengths = Some(Lengths { rewritten: length, current: length });
+        Ok(())
+    }
+
+    fn set_aside_if_unusable(&mut self) -> Result<(), FileError> {
+        let Some(reason) = &self.unusable else { return Ok(()) };
+
+        match serfdom::files::set_aside(&self.path, reason.label()) {
+            Ok(kept) => {
+                log::warn!(target: "agent", "{} {reason}; kept it as {}", self.path.display(), kept.display());
+            }
+            // The operator has moved it, or the directory is no directory.
+            Err(_) if fs::symlink_metadata(&self.path).is_err() => {}
+            Err(error) => return Err(FileError::of("rename", &self.path)(error)),
+        }
+        self.unusable = None;
+        Ok(())
+    }
+}
+
+fn push_entries(lines: &mut Vec<u8>, entries: &[Entry]) {
+    for entry in entries {
+        push_line(lines, &StoredEntry::of(entry));
+    }
+}
+
+fn push_line(lines: &mut Vec<u8>, value: &impl Serialize) {
+    serde_json::to_writer(&mut *lines, value).expect("all keys are strings, and the output is in memory");
+    lines.push(b'\n');
+}
+
+/// Adds the intact lines to `queues`, whose limits bound the memory for a file of any size.
+fn read(path: &Path, node: &Name, queues: &mut Queues) -> Result<(), Unusable> {
+    match fs::metadata(path) {
+        Ok(metadata) if metadata.is_file() => {}
+        // A pipe or a device may never end.
+        Ok(_) => return Err(io::Error::other("not a regular file").into()),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(error.into()),
+    }
+    let mut reader = BufReader::new(File::open(path)?);
+
+    let Some(first) = next_line(&mut reader)? else { return Ok(()) };
+    *queues = Queues::with_dropped(decode_header(&first, node)?.dropped);
+
+    let mut number = 1;
+    let mut damaged = None;
+    while let Some(line) = next_line(&mut reader)? {
+        number += 1;
+        // A crash has interrupted the last write.
+        let is_torn = !line.ends_with(b"\n") && (line.len() as u64) < LINE_MAX;
+
+        match serde_json::from_slice::<StoredEntry>(&line).map(StoredEntry::into_entry) {
+            Ok(Some(entry)) => queues.restore(entry),
+            Ok(None) => {}
+            Err(_) if is_torn || line.trim_ascii().is_empty() => {}
+            Err(_) => damaged = damaged.or(Some(number)),
+        }
+    }
+    damaged.map_or(Ok(()), |number| Err(Unusable::Damaged(number)))
+}
+
+/// The next line, or its next [`LINE_MAX`] bytes. `None` at the end of the file.
+fn next_line(reader: &mut BufReader<File>) -> io::Result<Option<Vec<u8>>> {
+    let mut line = Vec::new();
+    let length = reader.take(LINE_MAX).read_until(b'\n', &mut line)?;
+    Ok((length > 0).then_some(line))
+}
+
+fn decode_header(line: &[u8], node: &Name) -> Result<Header, Unusable> {
+    /// The part of the header that all formats have.
+    #[derive(Deserialize)]
+    struct Version {
+        format: u32,
+    }
+
+    let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
+    let Version { format } = serde_json::from_slice(line).map_err(|_| Unusable::Damaged(1))?;
+    if format > FORMAT {
+        return Err(Unusable::Newer(format));
+    }
+
+    let header: Header = serde_json::from_slice(line).map_err(|_| Unusable::Damaged(1))?;
+    match header.node.clone().map(StoredName::into_name) {
+        Some(owner) if owner == *node => Ok(header),
+        Some(owner) => Err(Unusable::OtherNode(owner)),
+        None => Err(Unusable::Damaged(1)),
+    }
+}

@@ -1,0 +1,259 @@
+//! The check before a restart. The program on disk reads the configuration and reports what it would run with. The running
+//! agent then decides whether that can take its place.
+
+use std::fs::{self, TryLockError::WouldBlock};
+use std::io::{self, Write};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+use serfdom::Key;
+use serfdom::transport::advertise;
+use tokio::time::timeout;
+
+use crate::config::{self, Config, HostNames, RpcAddress, Sources};
+use crate::core::data_dir::check_data_dir;
+use crate::support::logging::syslog::{self, Syslog};
+use crate::support::platform::{process, reaper, restart, socket};
+use crate::support::text::{lossy, os_error, printable};
+
+/// With this variable, `-check-config` prints a [`Report`].
+const CHECK_VARIABLE: &str = "SERFDOM_RESTART_CHECK";
+/// Precedes the report in the output.
+const MARK: &str = "serfdom-restart-1 ";
+/// The check reads the whole data directory, and may resolve host names.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(25);
+/// The room that a data directory must have, in bytes.
+const ROOM: usize = 64 << 10;
+/// Most characters of a program's output in an error.
+const SHOWN_MAX: usize = 500;
+
+/// Why the program on disk cannot take over.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Objection {
+    #[error("{0}")]
+    Broken(String),
+    /// It would start, but not as the same member.
+    #[error("{0}: stop the agent, and start it again")]
+    NeedsStop(String),
+}
+
+/// What the program on disk has found. A release only adds fields, with defaults.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(super) struct Report {
+    pub(super) version: String,
+    error: Option<String>,
+    place: Place,
+}
+
+/// The settings by which peers and clients find an agent.
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(super) struct Place {
+    name: Vec<u8>,
+    bind: Option<SocketAddr>,
+    /// With a wildcard in `bind`, it depends on the interfaces of the moment.
+    advertise: Option<SocketAddr>,
+    label: Vec<u8>,
+    key_hashes: Vec<Vec<u8>>,
+    has_keyring_file: bool,
+    accepts_plain_text: bool,
+    data_dir: Option<PathBuf>,
+    tcp: Vec<SocketAddr>,
+    udp: Option<SocketAddr>,
+    unix: Option<PathBuf>,
+}
+
+impl Place {
+    /// Needs the addresses as they are configured, not as they are bound.
+    pub(super) fn of(config: &Config) -> Self {
+        let (node, gossip) = (&config.node, &config.node.serf.gossip);
+        let (rpc, unix) = match &config.rpc_addr {
+            RpcAddress::Tcp(address) => (Some(*address), None),
+            RpcAddress::Unix(path) => (None, Some(path.clone())),
+        };
+        let chosen = advertise::choose(node.advertise, node.advertise_port, node.bind, advertise::interfaces);
+        Self {
+            name: gossip.name.as_bytes().to_vec(),
+            bind: Some(node.bind),
+            advertise: chosen.ok().and_then(|address| address.socket_addr()),
+            label: gossip.label.clone(),
+            key_hashes: hashes(&gossip.keys),
+            has_keyring_file: !config.settings.keyring_file.is_empty(),
+            data_dir: node.data_dir.clone(),
+            accepts_plain_text: gossip.keys.is_empty() || !gossip.verify_incoming,
+            tcp: [rpc, config.http_addr, config.consul_addr, config.dns_addr].into_iter().flatten().collect(),
+            udp: config.dns_addr,
+            unix,
+        }
+    }
+
+    /// Checks that an agent at `next` continues this one. `keys` are those of the running node, if it has peers.
+    fn admit(&self, next: &Self, keys: Option<&[Key]>) -> Result<(), Objection> {
+        let changes = [
+            ("node name", self.name != next.name),
+            ("gossip address", (self.bind, self.advertise) != (next.bind, next.advertise)),
+            ("label", self.label != next.label),
+        ];
+        if let Some((what, _)) = changes.into_iter().find(|(_, has_changed)| *has_changed) {
+            return Err(Objection::NeedsStop(format!(
+                "the {what} has changed, so peers would lose this member"
+            )));
+        }
+
+        if keys.is_some_and(|keys| !self.stays_readable(next, keys)) {
+            let reason =
+                "the new keys would cut this member off, and only `serf keys` changes those of a cluster";
+            return Err(Objection::NeedsStop(reason.to_owned()));
+        }
+
+        // This agent's own socket hides whether another address of the machine has the port in use.
+        let widens = |address: &&SocketAddr| {
+            let is_narrower = |own: &SocketAddr| own.port() == address.port() && !own.ip().is_unspecified();
+            address.ip().is_unspecified() && address.port() != 0 && self.tcp.iter().any(is_narrower)
+        };
+        if let Some(address) = next.tcp.iter().find(widens) {
+            return Err(Objection::NeedsStop(format!(
+                "{address} cannot be tested while this agent has its port"
+            )));
+        }
+
+        if let Some(directory) = &next.data_dir
+            && !self.data_dir.as_ref().is_some_and(|own| restart::is_same_file(own, directory))
+            && fs::File::open(directory.join("lock"))
+                .is_ok_and(|lock| matches!(lock.try_lock(), Err(WouldBlock)))
+        {
+            return Err(Objection::Broken(format!("another agent uses {}", directory.display())));
+        }
+        self.check_addresses(next).map_err(Objection::Broken)
+    }
+
+    /// Whether the next agent can read what the peers send. They use the first of the running `keys`.
+    fn stays_readable(&self, next: &Self, keys: &[Key]) -> bool {
+        let inherits_keys = self.key_hashes == next.key_hashes && !next.has_keyring_file;
+        let has_primary = hashes(keys).first().is_some_and(|primary| next.key_hashes.contains(primary));
+        let is_plain_somewhere = keys.is_empty() || next.key_hashes.is_empty();
+        inherits_keys
+            || has_primary
+            || (is_plain_somewhere && self.accepts_plain_text && next.accepts_plain_text)
+    }
+
+    /// Binds each new address once.
+    fn check_addresses(&self, next: &Self) -> Result<(), String> {
+        let error = |address: &dyn std::fmt::Display, error: io::Error| {
+            format!("cannot listen at {address}: {}", os_error(&error))
+        };
+        // This agent frees its own ports in time.
+        let free = |address: SocketAddr| {
+            let is_own = self.tcp.iter().any(|own| own.port() == address.port());
+            SocketAddr::new(address.ip(), if is_own { 0 } else { address.port() })
+        };
+
+        let mut bound = Vec::new();
+        for address in next.tcp.iter().filter(|address| !self.tcp.contains(address)) {
+            bound.push(TcpListener::bind(free(*address)).map_err(|cause| error(address, cause))?);
+        }
+        if let Some(address) = next.udp.filter(|_| next.udp != self.udp) {
+            UdpSocket::bind(free(address)).map_err(|cause| error(&address, cause))?;
+        }
+        if let Some(path) = next.unix.as_ref().filter(|_| next.unix != self.unix) {
+            socket::bind(path, 1).map_err(|cause| error(&path.display(), cause.source))?;
+        }
+        Ok(())
+    }
+}
+
+fn hashes(keys: &[Key]) -> Vec<Vec<u8>> {
+    keys.iter().map(|key| digest(&SHA256, key.as_bytes()).as_ref().to_vec()).collect()
+}
+
+/// The output of `-check-config` for a running agent. `None` if an operator has started the check.
+pub fn restart_report(sources: &Sources) -> Option<String> {
+    std::env::var_os(CHECK_VARIABLE)?;
+
+    let mut loaded = config::load(sources, HostNames::Resolve);
+    check_data_dir(&mut loaded);
+    let error = loaded.error_message().or_else(|| check_machine(&loaded.config).err());
+    let report =
+        Report { version: env!("CARGO_PKG_VERSION").into(), error, place: Place::of(&loaded.config) };
+    Some(format!("{MARK}{}", serde_json::to_string(&report).ok()?))
+}
+
+/// Tries what the start needs beyond a valid configuration.
+fn check_machine(config: &Config) -> Result<(), String> {
+    if config.settings.enable_syslog {
+        Syslog::connect(&config.settings.syslog_facility, &syslog::SOCKETS)
+            .map_err(|error| error.to_string())?;
+    }
+
+    let Some(directory) = config.node.data_dir.as_ref().filter(|directory| directory.is_dir()) else {
+        return Ok(());
+    };
+    let path = directory.join("restart-check.tmp");
+    let written = fs::File::create(&path).and_then(|mut file| {
+        file.write_all(&vec![1; ROOM])?;
+        file.sync_all()
+    });
+    let _ = fs::remove_file(&path);
+    written.map_err(|error| {
+        format!(
+            "cannot write to {}: {}; free space there, or repair the disk",
+            directory.display(),
+            os_error(&error)
+        )
+    })
+}
+
+/// Runs the check of the program on disk, and compares its result with the running agent.
+pub(super) async fn check(
+    program: &Path,
+    running: &Place,
+    keys: Option<&[Key]>,
+) -> Result<Report, Objection> {
+    let report = run_check(program).await?;
+    if let Some(error) = &report.error {
+        return Err(Objection::Broken(format!("the new agent would not start: {error}")));
+    }
+    running.admit(&report.place, keys)?;
+    Ok(report)
+}
+
+async fn run_check(program: &Path) -> Result<Report, Objection> {
+    let mut arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    let flags = arguments.iter().position(|argument| argument == "agent").map_or(0, |command| command + 1);
+    arguments.insert(flags, "-check-config".into());
+
+    let shown = program.display();
+    let cannot_run =
+        |error: io::Error| Objection::Broken(format!("cannot run {shown}: {}", os_error(&error)));
+    let mut command = process::direct(program);
+    command.args(arguments).env(CHECK_VARIABLE, "1").kill_on_drop(true);
+    let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let child = child.map_err(cannot_run)?;
+
+    let _reservation = reaper::Reservation::of(child.id());
+    let output = timeout(CHECK_TIMEOUT, child.wait_with_output()).await;
+    let output = output.map_err(|_| {
+        Objection::Broken(format!("{shown} has not checked the configuration within {CHECK_TIMEOUT:?}"))
+    })?;
+    let output = output.map_err(cannot_run)?;
+
+    let stdout = lossy(&output.stdout);
+    let report = stdout.lines().find_map(|line| serde_json::from_str(line.strip_prefix(MARK)?).ok());
+    match report {
+        Some(report) => Ok(report),
+        None if output.status.success() => Err(Objection::NeedsStop(format!(
+            "{shown} is not a release that can take over from a running agent"
+        ))),
+        None => {
+            let text = format!("{} {}", lossy(&output.stderr).trim(), stdout.trim());
+            let text: String = printable(text.trim()).chars().take(SHOWN_MAX).collect();
+            let separator = if text.is_empty() { "" } else { ": " };
+            Err(Objection::Broken(format!("{shown} does not start ({}){separator}{text}", output.status)))
+        }
+    }
+}

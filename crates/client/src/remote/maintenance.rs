@@ -1,0 +1,171 @@
+//! Drains and restarts the agent of any member, and reads the versions of the agents.
+//!
+//! Each function takes the name of a member, or `None` for the client's own agent. That agent passes the call to the
+//! member. It reads no other request of the connection in the meantime.
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::call::{CallError, call};
+use super::wire::{MaintenanceCall, MemberDrain, RestartRequest, UNKNOWN_CALL, name};
+use crate::{Client, Error};
+
+/// Maximum length of the reason of a drain, in bytes. The name of the sender needs room beside it.
+pub const REASON_MAX: usize = 200;
+
+/// The outer error is about the client's agent, the inner one about the member.
+pub type MaintenanceResult<T> = Result<Result<T, MaintenanceError>, CallError>;
+
+/// Why a member has not executed a call.
+#[derive(Clone, Debug, Deserialize, Serialize, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct MaintenanceError {
+    /// The cause, for programs.
+    pub kind: ErrorKind,
+    /// The cause and its remedy, for operators. It contains text of other members, which may not be escaped.
+    pub message: String,
+}
+
+impl MaintenanceError {
+    /// For the agent and the program `serf`.
+    #[doc(hidden)]
+    pub fn new(kind: ErrorKind, message: impl ToString) -> Self {
+        Self { kind, message: message.to_string() }
+    }
+}
+
+/// The cause of a [`MaintenanceError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The reason of the drain is too long, or the tags of the member have no room for the drain.
+    Invalid,
+    /// The member has the setting `disable_remote_maintenance`.
+    Disabled,
+    /// The member or the service does not exist.
+    NotFound,
+    /// The member runs HashiCorp's Serf, an earlier Serfdom, or a program with the library.
+    Unsupported,
+    /// The member has failed or left.
+    Gone,
+    /// The member cannot write the drain to its tags file. Nothing has changed.
+    NotSaved,
+    /// The call was lost, or an agent is starting or stopping. The call may have had its effect, and may be repeated.
+    Unanswered,
+    /// The member has rejected the call for another cause, such as an invalid configuration.
+    #[serde(other)]
+    Rejected,
+}
+
+/// The state of a running agent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct AgentStatus {
+    /// A random number that changes with each start of the agent.
+    pub run_id: u64,
+    /// The version of Serfdom.
+    pub version: String,
+    /// What the agent waits for, as in `/readyz`. `None` if it is ready.
+    pub not_ready: Option<String>,
+    /// Whether a restart is under way.
+    pub is_restarting: bool,
+    /// Why the last restart has started the old program again, if it has.
+    pub restart_failure: Option<String>,
+}
+
+/// Returns the state of a member's agent.
+///
+/// # Errors
+///
+/// The client's agent does not have the call, or the connection has failed.
+pub async fn status(client: &Client, member: Option<&str>) -> MaintenanceResult<AgentStatus> {
+    call_member(client, name::MAINTENANCE_STATUS, member, ()).await
+}
+
+/// Makes an agent replace itself with the program on its disk. Returns when the agent has checked that program and its
+/// configuration. The restart is complete when [`status`] returns another `run_id`.
+///
+/// An agent with another `run_id` does nothing, so a repeated call causes no second restart.
+///
+/// # Errors
+///
+/// Those of [`status`]. The restart of the client's own agent can close the connection before the response.
+pub async fn restart(client: &Client, member: Option<&str>, run_id: u64) -> MaintenanceResult<()> {
+    call_member(client, name::MAINTENANCE_RESTART, member, RestartRequest { run_id }).await
+}
+
+/// Drains a member, or its service with this ID. `reason` has at most [`REASON_MAX`] bytes. An empty one keeps the
+/// current reason. Returns a warning if a restart undoes the drain.
+///
+/// # Errors
+///
+/// Those of [`status`].
+pub async fn drain(
+    client: &Client,
+    member: Option<&str>,
+    service: Option<&str>,
+    reason: &str,
+) -> MaintenanceResult<Option<String>> {
+    let body = MemberDrain { service: service.map(str::to_owned), drained: true, reason: reason.to_owned() };
+    call_member(client, name::MAINTENANCE_DRAIN, member, body).await
+}
+
+/// Ends the drain of a member, or of its service with this ID. Returns a warning if a restart undoes that.
+///
+/// # Errors
+///
+/// Those of [`status`].
+pub async fn undrain(
+    client: &Client,
+    member: Option<&str>,
+    service: Option<&str>,
+) -> MaintenanceResult<Option<String>> {
+    let body = MemberDrain { service: service.map(str::to_owned), drained: false, reason: String::new() };
+    call_member(client, name::MAINTENANCE_DRAIN, member, body).await
+}
+
+/// The versions of Serfdom that the members announce, by name. HashiCorp's agents and embedded nodes are left out.
+///
+/// # Errors
+///
+/// Those of [`status`].
+pub async fn versions(client: &Client) -> Result<BTreeMap<String, String>, CallError> {
+    call(client, name::MAINTENANCE_VERSIONS, &()).await.map_err(unsupported_if_unknown)
+}
+
+async fn call_member<T: DeserializeOwned>(
+    client: &Client,
+    name: &str,
+    member: Option<&str>,
+    body: impl Serialize,
+) -> MaintenanceResult<T> {
+    let request = MaintenanceCall { member: member.map(str::to_owned), body };
+    call(client, name, &request).await.map_err(unsupported_if_unknown)
+}
+
+/// An agent that has only other calls rejects these with a text.
+fn unsupported_if_unknown(error: CallError) -> CallError {
+    match error {
+        CallError::Client(Error::Agent(text)) if text.as_bytes().starts_with(UNKNOWN_CALL.as_bytes()) => {
+            CallError::Unsupported
+        }
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_of_a_later_version_is_a_rejection() {
+        let error: MaintenanceError =
+            serde_json::from_str(r#"{"kind": "new", "message": "m"}"#).expect("JSON");
+
+        assert_eq!((error.kind, error.message.as_str()), (ErrorKind::Rejected, "m"));
+    }
+}
