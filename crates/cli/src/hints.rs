@@ -7,12 +7,13 @@ use crate::flags::{Flag, Flags, Kind};
 use crate::output::escape_control;
 
 /// The commands of other programs, with the command line that does their job.
-const COMMAND_SYNONYMS: [(&[&str], &str); 12] = [
+const COMMAND_SYNONYMS: [(&[&str], &str); 13] = [
     (&["ls", "list", "nodes", "peers", "status", "watch"], "members"),
     (&["health"], "checks"),
     (&["log", "logs", "tail"], "monitor"),
     (&["start", "run", "server"], "agent"),
     (&["stop", "shutdown"], "leave"),
+    (&["upgrade"], "restart"),
     (&["maint", "cordon"], "drain on"),
     (&["undrain", "uncordon"], "drain off"),
     (&["remove", "rm"], "force-leave"),
@@ -75,8 +76,8 @@ pub(crate) fn for_flag(command: &Command, name: &str) -> Option<String> {
 /// A note about arguments of a command that takes none. It ignores them, as in HashiCorp's Serf.
 pub(crate) fn for_ignored_arguments(command: &Command, flags: &Flags) -> Option<String> {
     let takes_none = command.connects && command.usage.trim_end_matches(['.', ' ']) == "[options]";
-    // `serf leave` rejects a name instead.
-    if !takes_none || command.name == "leave" {
+    // These two reject a name instead.
+    if !takes_none || matches!(command.name, "leave" | "restart") {
         return None;
     }
     let word = flags.arguments.first()?.to_string();

@@ -9,6 +9,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 6] = [
         &[
             ("agent", "Run the agent, which makes this machine a member"),
             ("join", "Join the cluster of other members"),
+            ("restart", "Restart the agent or all agents, while services stay available"),
             ("leave", "Leave the cluster, and stop the agent"),
             ("force-leave", "Mark a failed member as gone for good"),
             ("tags", "Set and remove the tags of this node"),
@@ -20,7 +21,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 6] = [
         "Publish services",
         &[
             ("services", "List, watch and register services"),
-            ("drain", "Take this node or a service out of service, or put it back"),
+            ("drain", "Take a member or a service out of service, or put it back"),
             ("render", "Write a file from a template, and keep it current"),
             ("inventory", "Print the members as an inventory for Ansible"),
         ],

@@ -2,7 +2,7 @@
 
 mod setting_flags;
 
-use serfdom_agent::command_line::check_data_dir;
+use serfdom_agent::command_line::{check_data_dir, restart_report, run_program};
 use serfdom_agent::config::{HostNames, Sources, load};
 
 use self::setting_flags::{FlagTable, sets};
@@ -76,7 +76,8 @@ pub(crate) const COMMAND: Command = Command {
     about: "Run an agent, which makes this machine a member of a cluster. The agent runs until it receives `serf \
         leave` or a signal.\n\
         SIGINT makes the agent leave the cluster and exit. SIGTERM makes it exit without a leave, so the other members \
-        report it as failed. SIGHUP makes it reload its configuration.\n\
+        report it as failed. SIGHUP makes it reload its configuration. SIGALRM makes it exit for a restart by its \
+        service manager: the other members keep it in service for 15 s.\n\
         Settings come from configuration files, in the given order, then from the environment if -config-env is set, \
         then from flags. Later sources override earlier ones.\n\
         An event handler is a shell command that runs for events: COMMAND for all events, TYPE=COMMAND for one type, \
@@ -99,12 +100,16 @@ pub(crate) const COMMAND: Command = Command {
 fn run(flags: &Flags, out: &mut Output) -> Result {
     let sources = sources(flags)?;
     if flags.is_on("check-config") {
+        if let Some(report) = restart_report(&sources) {
+            out.line(report);
+            return Ok(());
+        }
         let mut loaded = load(&sources, HostNames::Skip);
         check_data_dir(&mut loaded);
         out.line(trimmed(&out.escape_block(loaded.to_string().as_bytes())));
         return exit_code(loaded.error().is_none());
     }
-    match serfdom_agent::run(&sources) {
+    match run_program(&sources) {
         0 => Ok(()),
         code => Err(Failure::Exit(code)),
     }

@@ -1,48 +1,68 @@
-//! `serf drain`: takes the agent's node out of service without a leave.
+//! `serf drain`: takes a member or one of its services out of service without a leave.
 
+use serfdom_client::remote::maintenance::{drain, undrain};
 use serfdom_client::remote::members::DRAINED_TAG;
 use serfdom_client::remote::services::set_drained;
+use serfdom_client::remote::wire::DRAIN_TIMEOUT;
 
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "drain",
-    synopsis: "Take this node out of service, or put it back",
-    usage: "[options] on|off",
+    synopsis: "Take a member out of service, or put it back",
+    usage: "[options] [on|off]",
     about: "Take the agent's node out of DNS, templates, service discovery, rolling queries and one_of handlers, or \
         put it back. The node stays a member of the cluster.\n\
         A drained node has the tag drained=true. The tag survives a reload. It survives a restart if the agent \
         has a snapshot or a tags file. Otherwise the command prints a warning to standard error.\n\
         With -service, the command changes only that service of the node. Its drain and the node's are independent: \
-        the service is available when both have ended.",
+        the service is available when both have ended.\n\
+        With -node, the command changes that member. The member stores the drain, with the reason and the name of this \
+        node. A drain without a reason keeps the current one. With -node or -reason, `on` is the default.",
     flags: &[
         FORMAT,
         Flag::text("service", "ID").help("Drain only the service with this ID, or put it back."),
+        Flag::text("node", "NODE")
+            .help("Drain the member with this name instead of this node, or put it back."),
+        Flag::text("reason", "TEXT")
+            .help("Show this reason for the drain on all members, in at most 200 bytes."),
     ],
     has_trailing_flags: true,
     document: r#"{"drained": true}"#,
     output: "The command ends when the tag has been gossiped. Proxies follow a moment later.",
-    failure: "The tags together are too long, the node has no such service, or the agent was not reached.",
+    failure: "The tags together are too long, the node has no such service, or the agent was not reached. With -node, \
+        also if the member is unknown, does not answer, or accepts no remote drains.",
     examples: &[
         ("serf drain on", "Take this node out of service."),
         ("serf drain off", "Put it back."),
         ("serf drain -service=api on", "Take only the service api of this node out of service."),
+        ("serf drain -node=web-2 -reason='new disk'", "Take another member out of service."),
+        ("serf drain -node=web-2 off", "Put that member back."),
     ],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
 };
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
-    let (drained, text) = match flags.arguments.as_slice() {
-        [word] if *word == "on" => (true, "This node is drained"),
-        [word] if *word == "off" => (false, "This node is no longer drained"),
+    let has_node_or_reason = flags.given("node").is_some() || flags.given("reason").is_some();
+    let drained = match flags.arguments.as_slice() {
+        [] if has_node_or_reason => true,
+        [word] if *word == "on" => true,
+        [word] if *word == "off" => false,
         words => {
             if !words.is_empty() {
-                note("the command acts on the agent's own node. -service=ID selects one of its services.");
+                note(
+                    "the command acts on the agent's own node. -node=NAME selects another, and -service=ID a service.",
+                );
             }
             return Err(Failure::Usage("Write `serf drain on` or `serf drain off`.".into()));
         }
     };
+    if has_node_or_reason {
+        return drain_member(drained, flags, out).await;
+    }
+
+    // Earlier agents have only these requests.
     if let Some(id) = flags.given_text("service") {
         return drain_service(&id, drained, flags, out).await;
     }
@@ -50,7 +70,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let set = drained.then_some((DRAINED_TAG, "true")).into_iter().collect();
     let agent = connect(flags).await?;
     agent.tags(set, vec![DRAINED_TAG.into()]).await.map_err(failed("Error setting tags"))?;
-    out.report(text, &json!({"drained": drained}));
+    out.report(format!("This node {}", state(drained)), &json!({"drained": drained}));
 
     match info::warnings(&agent).await {
         Some(warnings) => warnings.iter().for_each(|warning| info::warn(warning)),
@@ -66,10 +86,56 @@ async fn drain_service(id: &str, drained: bool, flags: &Flags, out: &mut Output)
     let agent = connect(flags).await?;
     let applied = services::request("Error changing the drain", set_drained(&agent, id, drained)).await?;
 
-    let state = if drained { "' is drained" } else { "' is no longer drained" };
-    out.report(out.with_name("The service '", id, state), &json!({"drained": drained, "service": id}));
+    let text = out.with_name("The service '", id, &format!("' {}", state(drained)));
+    out.report(text, &json!({"drained": drained, "service": id}));
     if let Some(warning) = applied.warning {
         info::warn(&warning);
     }
     Ok(())
+}
+
+async fn drain_member(drained: bool, flags: &Flags, out: &mut Output) -> Result {
+    let (node, service) = (flags.given_text("node"), flags.given_text("service"));
+    let (node, service) = (node.as_deref(), service.as_deref());
+    let reason = flags.text("reason");
+    if !drained && !reason.is_empty() {
+        return Err("Error: the end of a drain has no reason; remove -reason".into());
+    }
+
+    let agent = connect(flags).await?;
+    let call = async {
+        if drained {
+            drain(&agent, node, service, &reason).await
+        } else {
+            undrain(&agent, node, service).await
+        }
+    };
+    let remedy = "upgrade it, or run `serf drain on` or `serf drain off` on the member";
+    let result = maintenance::request(call, DRAIN_TIMEOUT, remedy).await;
+    let warning =
+        result.map_err(|error| format!("Error changing the drain: {}", escape_control(error.message)))?;
+
+    let subject = match (node, service) {
+        (Some(node), Some(id)) => format!("The service '{id}' on '{node}'"),
+        (Some(node), None) => format!("The member '{node}'"),
+        (None, Some(id)) => format!("The service '{id}'"),
+        (None, None) => "This node".to_owned(),
+    };
+    let mut document = json!({"drained": drained});
+    if let Some(node) = node {
+        document["node"] = json!(node);
+    }
+    if let Some(id) = service {
+        document["service"] = json!(id);
+    }
+    out.report(format!("{} {}", escape_control(subject), state(drained)), &document);
+
+    if let Some(warning) = warning {
+        info::warn(&warning);
+    }
+    Ok(())
+}
+
+fn state(drained: bool) -> &'static str {
+    if drained { "is drained" } else { "is no longer drained" }
 }

@@ -10,13 +10,15 @@ pub(crate) const COMMAND: Command = Command {
     usage: "[options] NODE",
     about: "Mark a failed node as left, so that the other members stop trying to reach it. Without this command, they \
         list it as failed for 24 hours by default.\n\
-        A node that is still alive becomes a member again by itself.",
+        A node that is still alive becomes a member again by itself. `serf keys -rotate -exclude=NODE` removes such a \
+        node for good.",
     flags: &[
         FORMAT,
         Flag::switch("prune").help("Also remove the node from the list of members immediately."),
     ],
     document: r#"{"node": "web-7", "prune": false}"#,
-    output: "Text output is empty. An unknown name is not an error; on a terminal, a note reports it.",
+    output: "Text output is empty. For a node that is still alive, standard error has a warning. An unknown name is not \
+        an error; on a terminal, a note reports it.",
     examples: &[
         ("serf force-leave web-7", "Mark a machine that will not return as left."),
         ("serf force-leave -prune web-7", "Also remove it from the list of members."),
@@ -33,8 +35,8 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     // First, because a pruned member is no longer listed. The next request reports errors.
     let members = agent.members().await;
     agent.force_leave(node.clone(), prune).await.map_err(failed("Error force leaving"))?;
-    if let Some(text) = members.ok().and_then(|members| futility(node, &members)) {
-        note(&text);
+    if let Ok(members) = members {
+        report_futility(node, &members);
     }
     // Text output is empty on success, as in HashiCorp's Serf.
     if out.is_json {
@@ -43,16 +45,21 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     Ok(())
 }
 
-/// Why the command has no lasting effect, if that is so.
-fn futility(node: &Text, members: &[Member]) -> Option<String> {
+/// Reports why the command has no lasting effect, if that is so.
+fn report_futility(node: &Text, members: &[Member]) {
     let quoted = quote(node.as_bytes());
-    if let Some(member) = members.iter().find(|member| member.name == *node) {
-        let remedy = "so it returns by itself. Run `serf leave` on that node, or stop its agent first";
-        return (member.status() == Status::Alive).then(|| format!("{quoted} is alive, {remedy}."));
+    match members.iter().find(|member| member.name == *node) {
+        // A script gets this too: a machine that it should remove keeps its access.
+        Some(member) if member.status() == Status::Alive => info::warn(&format!(
+            "{quoted} still runs, so it returns by itself. Stop its agent first, or remove it for good with \
+             `serf keys -rotate -exclude={node}`"
+        )),
+        Some(_) => {}
+        None => {
+            let names: Vec<_> = members.iter().map(|member| member.name.to_string()).collect();
+            let meant = nearest(&node.to_string(), names.iter().map(String::as_str));
+            let hint = meant.map(|meant| format!(" Did you mean {}?", quote(meant.as_bytes())));
+            note(&format!("no member is named {quoted}.{}", hint.unwrap_or_default()));
+        }
     }
-
-    let names: Vec<_> = members.iter().map(|member| member.name.to_string()).collect();
-    let meant = nearest(&node.to_string(), names.iter().map(String::as_str));
-    let hint = meant.map(|meant| format!(" Did you mean {}?", quote(meant.as_bytes())));
-    Some(format!("no member is named {quoted}.{}", hint.unwrap_or_default()))
 }

@@ -11,11 +11,12 @@ pub(crate) const COMMAND: Command = Command {
     name: "history",
     synopsis: "List the latest changes of members, with their reasons",
     usage: "[options] [NODE]",
-    about: "List what the agent has seen since its start, the oldest first: members that joined, became unreachable, \
+    about: "List what the agent has seen, the oldest first: members that joined, became unreachable, \
         failed or left, changes of their services, checks and drains, and the agent's own stalls. With NODE, list \
         only the changes of this member, and its current state.\n\
         The times have the agent's time zone, like its log. The agent keeps 1,000 entries of each topic, such as \
-        failures or checks, and at most 50 of them for one member, service or check.",
+        failures or checks, and at most 50 of them for one member, service or check. With a data directory, \
+        it keeps them across restarts.",
     flags: &[
         FORMAT,
         Flag::text("service", "NAME").help("List only the changes of the service with this name or ID."),
@@ -32,8 +33,8 @@ pub(crate) const COMMAND: Command = Command {
     "cause": "silent", "reporter": "db-1", "reason": "silent, reported by db-1", "failing": [], "drained": false
   }
 }"#,
-    output: "`change` is `joined`, `unreachable`, `reachable`, `flapping`, `failed`, `left`, `forced-out`, `removed`, \
-        `check-failing`, `check-passing`, `drained`, `undrained` or `stalled`. A change of a service is \
+    output: "`change` is `joined`, `restarted`, `unreachable`, `reachable`, `flapping`, `failed`, `left`, `forced-out`, \
+        `removed`, `excluded`, `check-failing`, `check-passing`, `drained`, `undrained` or `stalled`. A change of a service is \
         `service-registered`, `service-deregistered`, `service-failing`, `service-passing`, `service-drained` or \
         `service-undrained`, and has `service` and `service_id`. A change of a check has `check`, and a stall has \
         `seconds`. `reason` is for people, and its words may change. For a failing check, it is the error.\n\
@@ -115,7 +116,7 @@ fn row(entry: &HistoryEntry) -> Vec<Cell> {
     let style = match entry.change.as_bytes() {
         b"failed" | b"check-failing" | b"service-failing" => Style::Red,
         b"unreachable" | b"flapping" | b"drained" | b"stalled" | b"service-drained" => Style::Yellow,
-        b"joined" | b"reachable" | b"check-passing" | b"undrained" => Style::Green,
+        b"joined" | b"restarted" | b"reachable" | b"check-passing" | b"undrained" => Style::Green,
         b"service-registered" | b"service-passing" | b"service-undrained" => Style::Green,
         _ => Style::Plain,
     };

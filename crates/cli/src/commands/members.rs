@@ -24,7 +24,10 @@ pub(crate) const COMMAND: Command = Command {
         Filters are regular expressions that must match the whole value. With several filters, a member must match all \
         of them.",
     flags: &[
-        Flag::switch("detailed").help("Also show protocol versions. JSON output always has them."),
+        Flag::switch("detailed").help(
+            "Also show protocol versions, which JSON output always has. A terminal and JSON also get the version of \
+                Serfdom that each agent runs.",
+        ),
         FORMAT,
         Flag::text("name", "REGEXP").help("Show only members whose name matches."),
         Flag::text("status", "REGEXP").help(
@@ -78,9 +81,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     if flags.is_on("watch") {
         return interruptible(watch(&agent, &filter, flags, out), Failure::Exit(0)).await;
     }
-    let listing = Listing::request(&agent, &filter, out).await.map_err(failed("Error retrieving members"))?;
+    let listing = request(&agent, &filter, flags, out).await.map_err(failed("Error retrieving members"))?;
     match out.is_json {
-        true => out.report("", &document(&listing.members)),
+        true => out.report("", &document(&listing)),
         false => out.line(text(&listing, flags.is_on("detailed"), out)),
     }
 
@@ -94,10 +97,25 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     Ok(())
 }
 
+/// Requests all that the output shows. Text for a script has only the columns of HashiCorp's Serf.
+async fn request(
+    agent: &Client,
+    filter: &MembersFilteredRequest,
+    flags: &Flags,
+    out: &Output,
+) -> Result<Listing, Error> {
+    let mut listing = Listing::request(agent, filter, out).await?;
+    if flags.is_on("detailed") && (out.is_terminal || out.is_json) {
+        listing.add_versions(agent).await?;
+    }
+    Ok(listing)
+}
+
 fn text(listing: &Listing, detailed: bool, out: &Output) -> Vec<u8> {
     if listing.members.is_empty() && out.is_terminal {
         return "No member matches.".into();
     }
+    let has_versions = !listing.versions.is_empty();
     let has_times = !listing.conditions.is_empty();
     let has_reasons = has_times || listing.states().any(|state| !state.reason().is_empty());
 
@@ -111,6 +129,9 @@ fn text(listing: &Listing, detailed: bool, out: &Output) -> Vec<u8> {
             .map_or_else(|| state.member.status.as_bytes().to_vec(), |it| it.to_string().into());
 
         let mut row = vec![name.into(), address(state.member).into(), Cell(word, state.style())];
+        if has_versions {
+            row.push(listing.version(state.member).unwrap_or_default().into());
+        }
         if has_times {
             row.push(state.condition.map(|it| since(it, Local::now())).unwrap_or_default().into());
         }
@@ -126,6 +147,7 @@ fn text(listing: &Listing, detailed: bool, out: &Output) -> Vec<u8> {
     };
 
     let mut heading = vec!["NAME", "ADDRESS", "STATUS"];
+    heading.extend(has_versions.then_some("VERSION"));
     heading.extend(has_times.then_some("SINCE"));
     heading.extend(has_reasons.then_some("REASON"));
     heading.push("TAGS");
@@ -143,8 +165,16 @@ fn since(condition: &Condition, now: DateTime<Local>) -> String {
 }
 
 /// An empty list is `null`, as in HashiCorp's Serf.
-fn document(members: &[Member]) -> Value {
-    let members: Vec<_> = members.iter().map(MemberDocument::of).collect();
+fn document(listing: &Listing) -> Value {
+    let of_member = |member: &Member| {
+        let mut document = json!(MemberDocument::of(member));
+        if let Some(version) = listing.version(member) {
+            document["version"] = json!(version);
+        }
+        document
+    };
+
+    let members: Vec<_> = listing.members.iter().map(of_member).collect();
     json!({"members": Some(members).filter(|members| !members.is_empty())})
 }
 
@@ -216,6 +246,20 @@ mod tests {
     }
 
     #[test]
+    fn terminal_shows_the_versions_that_members_announce() {
+        let mut listing = listing(&[member("n1", 1, &[("a", "b")]), member("n2", 2, &[("a", "b")])]);
+        listing.versions.insert("n1".to_owned(), "1.2\x1b".to_owned());
+
+        let terminal = Output { is_terminal: true, ..Output::default() };
+        assert_eq!(
+            String::from_utf8(super::text(&listing, false, &terminal)).expect("text"),
+            "NAME  ADDRESS      STATUS  VERSION  TAGS\n\
+             n1    127.0.0.1:1  alive   1.2\\x1b  a=b\n\
+             n2    127.0.0.1:2  alive            a=b"
+        );
+    }
+
+    #[test]
     fn rows_are_aligned() {
         let members = [
             member("n1", 17901, &[("role", "web"), ("dc", "east")]),
@@ -250,8 +294,8 @@ mod tests {
     #[test]
     fn json_matches_documented_example() {
         let members = [member("n1", 17901, &[("role", "web"), ("dc", "east")])];
-        assert_eq!(document(&members), testing::example(&COMMAND));
-        assert_eq!(document(&[]), json!({"members": null}));
+        assert_eq!(document(&listing(&members)), testing::example(&COMMAND));
+        assert_eq!(document(&listing(&[])), json!({"members": null}));
     }
 
     fn members(states: &[&str]) -> Vec<Member> {

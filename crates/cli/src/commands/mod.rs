@@ -18,12 +18,14 @@ mod keygen;
 mod keys;
 mod kv;
 mod leave;
+mod maintenance;
 mod manual;
 mod members;
 mod monitor;
 mod query;
 mod reachability;
 mod render;
+mod restart;
 mod rtt;
 mod services;
 mod simulate;
@@ -71,6 +73,7 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &query::COMMAND,
     &reachability::COMMAND,
     &render::COMMAND,
+    &restart::COMMAND,
     &rtt::COMMAND,
     &services::COMMAND,
     &simulate::COMMAND,

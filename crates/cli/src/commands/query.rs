@@ -1,13 +1,17 @@
 //! `serf query`: sends a query and prints the responses.
 
+mod capacity;
 mod dispatch;
 mod execution;
 mod plain;
+mod planner;
+mod reboot;
 mod recovery;
 mod report;
 mod results;
 mod rolling;
 mod targets;
+mod wait;
 
 use std::collections::VecDeque;
 
@@ -44,14 +48,22 @@ pub(crate) const COMMAND: Command = Command {
         Flag::switch("results")
             .help("Print whether the handler of each node has succeeded, with its output. Exit when all have ended."),
         Flag::integer("at-a-time")
-            .help("Query the nodes in batches of N, in the order of their names. A batch starts when the selected \
-                members that were in service before the previous one are in service again. -timeout applies to each \
-                batch, and defaults to 1m. Drained nodes are skipped unless -node names them."),
+            .help("Query the nodes in batches of up to N: broken ones first, then in the order of their names. One \
+                member of each service stays in service. A batch starts when the selected members that were in \
+                service before the previous one are in service again. -timeout applies to each batch, and defaults \
+                to 1m. Drained nodes are skipped unless -node names them."),
         Flag::duration("health-timeout")
             .or("2m")
             .help("Stop -at-a-time if a member is not in service again within this time. With 0, do not wait for \
                 members."),
         Flag::switch("stop-on-failure").help("Start no further batch of -at-a-time after a node has failed."),
+        Flag::switch("allow-outage").help("Let -at-a-time query the last healthy member of a service."),
+        Flag::switch("reboot")
+            .help("Make -at-a-time wait until each handler has rebooted its machine or restarted its agent. A \
+                handler that is killed, or whose result is lost, has not failed. Implies -stop-on-failure."),
+        Flag::duration("reboot-timeout")
+            .or("10m")
+            .help("Stop -reboot if an agent has not started again within this time after the end of its handler."),
         PAYLOAD_FILE,
     ],
     document: r#"{"Acks": ["n1", "n2"], "Responses": {"n1": "0.42\n"}}"#,
@@ -65,7 +77,8 @@ pub(crate) const COMMAND: Command = Command {
         the output is cut.",
     failure: "A filter is invalid or too complex, -service or -where matches no member, the query was rejected or \
         interrupted, or the agent was not reached. With -results or -at-a-time, also if a node has failed or none was \
-        queried. With -at-a-time, also if a member is not in service again.",
+        queried. With -at-a-time, also if a member is not in service again, or if the command stops before the \
+        last healthy member of a service.",
     examples: &[
         ("serf query load", "Query all nodes."),
         ("serf query -where role=web -timeout=2s uptime", "Query the web servers, with a short timeout."),
@@ -78,6 +91,7 @@ pub(crate) const COMMAND: Command = Command {
             "serf query -service=web -at-a-time=2 -stop-on-failure deploy v17",
             "Deploy to two servers of the service web at a time.",
         ),
+        ("serf query -service=web -at-a-time=1 -reboot reboot", "Reboot the servers one after another."),
     ],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN

@@ -1,6 +1,7 @@
 //! Consul's API: registrations across a restart and beside `serf services`, and Consul's service files.
 
-use std::fs;
+use std::fs::{self, File};
+use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
@@ -68,6 +69,36 @@ fn registration_reaches_peers_and_survives_a_restart_as_it_came() {
     let api = address(&a, "Consul");
     assert_eq!(get(&api, "/v1/agent/service/web-1").json(), service);
     assert_eq!(get(&api, "/v1/agent/checks").json(), checks);
+}
+
+#[test]
+fn reboot_longer_than_the_ttl_keeps_instances_out_until_they_report() {
+    let mut a = agent("a");
+    let file = json!({"name": "file", "port": 80, "checks": [{"ttl": "1h"}]});
+    a.write("config.json", &json!({"data_dir": "data", "services": [file]}).to_string());
+    let flags = ["-config-file=config.json"];
+    a.start(&flags);
+
+    let web = json!({"Name": "web", "Port": 81, "Check": {"TTL": "1h", "Status": "passing"}});
+    put(&address(&a, "Consul"), "service/register", &web);
+    assert!(a.cli("services", &["register", "-name=own", "-port=82", "-ttl=1h"]).status.success());
+    let last_report = a.path("data/last-report");
+    until("the time of the last report is stored", || last_report.exists().then_some(()));
+
+    for (minutes, status) in [(30, "passing"), (61, "critical")] {
+        a.kill();
+        let time = SystemTime::now() - Duration::from_secs(minutes * 60);
+        File::create(&last_report).and_then(|file| file.set_modified(time)).expect("it is writable");
+        a.start(&flags);
+
+        let wanted = ["file", "own", "web"].map(|id| format!("service:{id}={status}"));
+        assert_eq!(statuses(&address(&a, "Consul")), wanted);
+    }
+
+    let api = address(&a, "Consul");
+    put(&api, "check/pass/service:web", &Value::Null);
+    assert!(a.cli("services", &["pass", "own"]).status.success());
+    assert_eq!(statuses(&api), ["service:file=critical", "service:own=passing", "service:web=passing"]);
 }
 
 /// What Nomad registers for one allocation behind Traefik.

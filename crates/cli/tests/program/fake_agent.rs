@@ -1,8 +1,9 @@
 //! Commands against a scripted agent, which sends responses that a real agent does not send on demand.
 
 use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use serfdom_client::message::{
@@ -15,36 +16,60 @@ use crate::agents::Program;
 /// Serves one client. `script` returns the bytes of each response, or `None` to close the connection.
 /// Returns the address, and a thread that returns the received requests.
 pub(crate) fn agent(
-    mut script: impl FnMut(u64, &Request) -> Option<Vec<u8>> + Send + 'static,
+    script: impl FnMut(u64, &Request) -> Option<Vec<u8>> + Send + 'static,
 ) -> (String, JoinHandle<Vec<Request>>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("it is bound").to_string();
     let serve = std::thread::spawn(move || {
-        let (mut stream, _) = listener.accept().expect("a client comes");
-        let (mut connection, mut requests, mut chunk) = (Connection::new(""), Vec::new(), [0; 4096]);
-        loop {
-            let count = stream.read(&mut chunk).unwrap_or(0);
-            if count == 0 {
-                return requests;
-            }
-            connection.receive(&chunk[..count]);
-            while let Some(step) = connection.next_step() {
-                let bytes = match step {
-                    Step::Request { seq, request } => {
-                        let bytes = script(seq, &request);
-                        requests.push(request);
-                        bytes
-                    }
-                    Step::Reply { bytes, .. } => Some(bytes),
-                    Step::Close(_) => None,
-                };
-                let Some(bytes) = bytes else { return requests };
-                // The client may have disconnected.
-                let _ = stream.write_all(&bytes);
-            }
-        }
+        let (stream, _) = listener.accept().expect("a client comes");
+        serve_client(stream, script)
     });
     (address, serve)
+}
+
+/// Like [`agent`], for any number of clients. Returns the address.
+pub(crate) fn shared_agent(script: impl FnMut(u64, &Request) -> Option<Vec<u8>> + Send + 'static) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    let script = Arc::new(Mutex::new(script));
+
+    std::thread::spawn(move || {
+        for stream in listener.incoming().map_while(Result::ok) {
+            let script = script.clone();
+            std::thread::spawn(move || {
+                serve_client(stream, |seq, request| (*script.lock().expect("no panic"))(seq, request))
+            });
+        }
+    });
+    address
+}
+
+fn serve_client(
+    mut stream: TcpStream,
+    mut script: impl FnMut(u64, &Request) -> Option<Vec<u8>>,
+) -> Vec<Request> {
+    let (mut connection, mut requests, mut chunk) = (Connection::new(""), Vec::new(), [0; 4096]);
+    loop {
+        let count = stream.read(&mut chunk).unwrap_or(0);
+        if count == 0 {
+            return requests;
+        }
+        connection.receive(&chunk[..count]);
+        while let Some(step) = connection.next_step() {
+            let bytes = match step {
+                Step::Request { seq, request } => {
+                    let bytes = script(seq, &request);
+                    requests.push(request);
+                    bytes
+                }
+                Step::Reply { bytes, .. } => Some(bytes),
+                Step::Close(_) => None,
+            };
+            let Some(bytes) = bytes else { return requests };
+            // The client may have disconnected.
+            let _ = stream.write_all(&bytes);
+        }
+    }
 }
 
 pub(crate) fn spawn(address: &str, command: &str, args: &[&str]) -> Child {

@@ -147,6 +147,67 @@ fn changes_of_a_service_are_listed_by_all_members_and_its_failure_by_none() {
 }
 
 #[test]
+fn entries_and_their_times_survive_a_crash_and_a_stop() {
+    let mut a = Agent::started(Program::Ours, "a", &["-data-dir=data"]);
+    let b = Agent::started(Program::Ours, "b", &[]);
+    a.join(&b);
+    for agent in [&a, &b] {
+        assert!(agent.cli("services", &["register", "-name=web", "-port=80", "-ttl=1h"]).status.success());
+        assert!(agent.cli("services", &["fail", "web", "-note=no database"]).status.success());
+        wait_change(&a, &agent.name, "service-failing");
+    }
+    until("the file has both", || {
+        (a.read("data/history.log").matches("no database").count() >= 2).then_some(())
+    });
+    let (own, other) = (entries(&a, "a"), entries(&a, "b"));
+
+    for signal in ["-KILL", "-INT"] {
+        a.signal(signal);
+        a.exit_code();
+        a.start(&[]);
+        a.join(&b);
+        until("the services have arrived", || {
+            let instances: Vec<Value> =
+                serde_json::from_slice(&a.cli("services", &["web", "-format=json"]).stdout).ok()?;
+            (instances.len() == 2).then_some(())
+        });
+
+        assert_eq!(entries(&a, "b"), other, "{signal}");
+        let now = entries(&a, "a");
+        assert_eq!(now[..own.len()], own, "{signal}");
+        assert!(now[own.len()..].iter().all(|entry| entry["service"].is_null()), "{signal}: {now:?}");
+        assert_eq!(now.last().expect("an entry")["reason"], "this agent started");
+        assert!(history(&a, "b")["current"]["since"].as_str() < now[now.len() - 1]["time"].as_str());
+    }
+}
+
+#[test]
+fn damaged_file_is_kept_aside_and_the_agent_starts() {
+    let mut a = Agent::new(Program::Ours, "a", &["-data-dir=."]);
+    a.write("history.log", "text\n");
+    a.start(&[]);
+
+    a.wait_log("history.log is damaged in line 1; kept it as");
+    assert_eq!(a.read("history.log.damaged-1"), "text\n");
+    wait_change(&a, "a", "joined");
+}
+
+#[test]
+fn force_leave_of_a_running_member_warns_and_names_the_exclusion() {
+    let [a, b] = ["a", "b"].map(|name| Agent::started(Program::Ours, name, &[]));
+    b.join(&a);
+    converge(&[&a, &b]);
+
+    let out = a.cli("force-leave", &["b"]);
+    let warning = String::from_utf8_lossy(&out.stderr);
+    assert!(
+        warning.contains("still runs") && warning.contains("`serf keys -rotate -exclude=b`"),
+        "{warning}"
+    );
+    assert_eq!(output_and_code(&out), "(0)");
+}
+
+#[test]
 fn listener_that_every_host_can_read_has_no_errors_of_checks() {
     let (a, public) = InProcess::with_http("a", json!({"http_addr": "0.0.0.0:0"}));
     until("the service is registered", || {

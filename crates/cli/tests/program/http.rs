@@ -49,6 +49,7 @@ fn members_match_those_of_the_command_line() {
         for member in listed["members"].as_array_mut().expect("a list") {
             let member = member.as_object_mut().expect("an object");
             assert!(member.remove("since").is_some_and(|since| since.is_string()));
+            assert_eq!(member.remove("version"), Some(json!(env!("CARGO_PKG_VERSION"))));
             let condition = ["unreachable", "cause", "reporter", "reason"].map(|key| member.remove(key));
             assert_eq!(condition, [json!(false), json!("joined"), Value::Null, json!("joined")].map(Some));
         }

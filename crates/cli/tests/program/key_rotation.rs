@@ -230,6 +230,10 @@ fn excluded_members_are_removed_and_return_only_with_the_new_key() {
         assert_eq!(serde_json::from_slice::<Value>(&out.stdout).expect("a document"), expected);
         assert_eq!([&a, &b].map(|agent| agent.members().len()), [2, 2]);
     }
+    for (agent, name) in [(&a, "live"), (&a, "crashed"), (&b, "live"), (&b, "crashed")] {
+        let history = text(&agent.cli("history", &[name]).stdout);
+        assert!(history.contains("  excluded  ") && !history.contains("leave"), "{history}");
+    }
     let key = common_new_key(&[&a, &b]);
     assert_eq!(keyring(&live), KEYS);
     assert!(!live.cli("join", &[&a.gossip]).status.success());

@@ -64,7 +64,7 @@ fn minimal_reply(seq: u64, request: &Request) -> Option<Vec<u8>> {
 fn every_command_prints_json_on_request() {
     for (command, args, want, code) in [
         ("event", &["deploy", "v1"][..], r#"{"event":"deploy","coalesce":true}"#, 0),
-        ("force-leave", &["-prune", "a"], r#"{"node":"a","prune":true}"#, 0),
+        ("force-leave", &["-prune", "b"], r#"{"node":"b","prune":true}"#, 0),
         ("join", &["h1", "h2"], r#"{"addresses":["h1","h2"],"joined":1}"#, 0),
         (
             "keys",

@@ -9,7 +9,7 @@ use crate::agents::{Agent, Program};
 use crate::harness::host::{Host, converge, form_cluster, free_address};
 use crate::harness::in_process::InProcess;
 use crate::harness::wait::until;
-use crate::service_discovery::{KillOnDrop, run};
+use crate::service_discovery::{KillOnDrop, other_program, run};
 
 /// An agent whose handler of the query `deploy` runs this script in its directory. `$SERF` is the program, for this agent.
 pub(crate) fn deploying(name: &str, script: &str, mut config: Value) -> InProcess {
@@ -89,15 +89,23 @@ fn outage_that_no_check_has_noticed_yet_stops_the_rollout() {
                   0 ok, 1 failed, 1 skipped\n";
     assert_eq!((is_ok, text.as_str(), has_run(&b)), (false, wanted, false));
 
-    // The last batch is no exception.
+    // `a` is still listed as passing, but replaces no other member.
     let (is_ok, text) = run(&b, "query", "-node=b -at-a-time=1 -health-timeout=1s deploy");
+    assert!(
+        !is_ok && !has_run(&b) && text.contains("out of service: a (service 'web': check 'up'"),
+        "{text}"
+    );
+
+    // The last batch is no exception.
+    let (is_ok, text) = run(&b, "query", "-node=b -at-a-time=1 -health-timeout=1s -allow-outage deploy");
     assert!(!is_ok && text.contains("b failed: not in service after 1s"), "{text}");
-    assert!(run(&b, "query", "-service=web -at-a-time=1 -health-timeout=0 deploy").0);
+    assert!(run(&b, "query", "-service=web -at-a-time=1 -health-timeout=0 -allow-outage deploy").0);
 }
 
 #[test]
 fn failed_handler_that_leaves_a_drain_stops_the_rollout_but_blocks_no_later_one() {
-    let script = "test -e fixed || { $SERF drain -service=web on >/dev/null 2>&1; seq 30; exit 3; }";
+    let script = "test -e fixed || { $SERF drain -service=web on >/dev/null 2>&1; seq 30; exit 3; }; \
+                  $SERF drain -service=web off";
     let [a, b] = ["a", "b"].map(|name| deploying(name, script, web("1h")));
     serve_web(&[&b, &a]);
 
@@ -166,11 +174,151 @@ fn rollout_goes_on_after_a_restart_of_its_own_agent() {
 }
 
 #[test]
-fn where_selects_no_member_before_the_agent_has_joined() {
+fn selectors_select_no_member_before_the_agent_has_joined() {
     let a = deploying("a", "", json!({"tags": {"role": "web"}, "retry_join": [free_address()]}));
 
     for mode in ["-at-a-time=1", "-results", "-early"] {
         let (is_ok, text) = run(&a, "query", &format!("-where role=web {mode} deploy"));
         assert!(!is_ok && !has_run(&a) && text.contains("has found no other member yet"), "{mode}: {text}");
+    }
+
+    for arguments in
+        ["-at-a-time=1", "-at-a-time=1 -node=a", "-at-a-time=1 -tag=role=web", "-results -tag=role=web"]
+    {
+        let (is_ok, text) = run(&a, "query", &format!("{arguments} deploy"));
+        assert!(
+            !is_ok && !has_run(&a) && text.contains("has found no other member yet"),
+            "{arguments}: {text}"
+        );
+    }
+}
+
+/// Two servers of `web`. `a` is healthy and `b` is broken.
+fn one_of_two_broken(script: &str) -> [InProcess; 2] {
+    let [a, b] = ["a", "b"].map(|name| deploying(name, script, web("100ms")));
+    serve_web(&[&a, &b]);
+
+    b.write("down", "");
+    until("b fails", || run(&a, "services", "list").1.contains("1 of 2").then_some(()));
+    [a, b]
+}
+
+#[test]
+fn rollout_stops_before_the_last_healthy_server() {
+    let [a, b] = one_of_two_broken("");
+    let error = "Error: a is the last healthy member of the service 'web'; out of service: b (failing). \
+                 Repair the other members, or add -allow-outage\n";
+
+    for size in [1, 2] {
+        let (is_ok, text) =
+            run(&a, "query", &format!("-service=web -at-a-time={size} -health-timeout=1s deploy"));
+        assert!(!is_ok && has_run(&b) && !has_run(&a), "{text}");
+        assert!(text.starts_with("[1/2] b ok") && text.contains("[2/2] a skipped"), "{text}");
+        assert!(text.ends_with(error), "{text}");
+    }
+
+    // The broken server counts although it is not selected.
+    let (is_ok, text) = run(&a, "query", "-node=a -at-a-time=1 -health-timeout=0 deploy");
+    assert!(!is_ok && !has_run(&a) && text.ends_with(error), "{text}");
+
+    let (is_ok, text) = run(&a, "query", "-service=web -at-a-time=1 -allow-outage deploy");
+    assert!(is_ok && has_run(&a) && text.starts_with("[1/2] b ok"), "{text}");
+}
+
+#[test]
+fn last_healthy_server_goes_when_the_broken_one_has_recovered() {
+    let [a, b] = one_of_two_broken("");
+
+    let query = start_query(&a, "-service=web -at-a-time=2 -health-timeout=1h deploy");
+    until("b is reported", || a.read("out").contains("[1/2] b ok").then_some(()));
+    assert!(!has_run(&a));
+    std::fs::remove_file(b.path("down")).expect("a file");
+
+    let (is_ok, text) = finish_query(&a, query);
+    assert!(is_ok && text.ends_with("2 ok, 0 failed, 0 skipped\n"), "{text}");
+}
+
+#[test]
+fn batch_as_large_as_the_selection_leaves_one_member_in_service() {
+    let [a, b] = ["a", "b"].map(|name| deploying(name, "exit 3", json!({})));
+    form_cluster(&[&a, &b]);
+
+    let (is_ok, text) = run(&a, "query", "-at-a-time=2 -stop-on-failure deploy");
+    assert!(!is_ok && has_run(&a) && !has_run(&b), "{text}");
+}
+
+#[test]
+fn selection_by_tags_leaves_one_member_in_service_although_the_services_differ() {
+    let config = |name: &str| json!({"tags": {"role": "app"}, "services": [{"name": name, "port": 80}]});
+    let [a, b] = ["a", "b"].map(|name| deploying(name, "exit 3", config(name)));
+    form_cluster(&[&a, &b]);
+    until("both serve", || (run(&a, "services", "list").1.matches("1 of 1").count() == 2).then_some(()));
+
+    for selector in ["-where=role=app", "-tag=role=app"] {
+        let (is_ok, text) = run(&a, "query", &format!("{selector} -at-a-time=2 -stop-on-failure deploy"));
+        assert!(!is_ok && has_run(&a) && !has_run(&b), "{selector}: {text}");
+    }
+}
+
+#[test]
+fn only_server_is_deployed_with_a_warning() {
+    let a = deploying("a", "", web("100ms"));
+    until("a serves", || run(&a, "services", "list").1.contains("1 of 1").then_some(()));
+
+    let (is_ok, text) = run(&a, "query", "-service=web -at-a-time=1 deploy");
+    assert!(is_ok && text.contains("Warning: no other member can replace a in the service 'web'"), "{text}");
+}
+
+#[test]
+fn reboot_waits_for_a_new_run_of_the_agent() {
+    let mut b = deploying_process("b", "kill -TERM $$", web("1h"));
+    let a = deploying("a", "exit 3", web("1h"));
+    serve_web(&[&a, &b]);
+
+    // The command's own node goes last.
+    let (is_ok, text) = run(&a, "query", "-service=web -at-a-time=1 -reboot -reboot-timeout=1s deploy");
+    let failure = "[1/2] b failed: not restarted after 1s: its agent has not stopped\n";
+    assert!(!is_ok && !has_run(&a) && text.starts_with(failure), "{text}");
+
+    std::fs::remove_file(b.path("ran")).expect("a file");
+    let query = start_query(&a, "-service=web -at-a-time=1 -reboot deploy");
+    until("b runs", || has_run(&b).then_some(()));
+    b.kill();
+    assert!(!has_run(&a));
+    b.start(&[&format!("-retry-join={}", a.gossip)]);
+
+    let (is_ok, text) = finish_query(&a, query);
+    assert!(!is_ok && text.starts_with("[1/2] b ok") && text.contains("a failed: exit status 3"), "{text}");
+}
+
+#[test]
+fn reboot_waits_until_a_hashicorp_member_was_gone_and_is_back() {
+    let a = InProcess::start("a", json!({}));
+    let mut b = Agent::started(other_program(), "b", &["-event-handler=query=touch ran; echo rebooting"]);
+    form_cluster(&[&a, &b]);
+
+    let query = start_query(&a, "-node=b -at-a-time=1 -reboot deploy");
+    until("b runs", || has_run(&b).then_some(()));
+    b.signal("-INT");
+    b.exit_code();
+    assert!(!a.read("out").contains("[1/1]"), "{}", a.read("out"));
+    b.start(&[&format!("-retry-join={}", a.gossip)]);
+
+    let (is_ok, text) = finish_query(&a, query);
+    assert!(is_ok && text.contains("[1/1] b ok"), "{text}");
+}
+
+#[test]
+fn flags_of_a_deploy_are_rejected_without_their_mode() {
+    let a = deploying("a", "", json!({}));
+
+    for (arguments, error) in [
+        ("-reboot", "-reboot needs -at-a-time"),
+        ("-allow-outage", "-allow-outage needs -at-a-time"),
+        ("-at-a-time=1 -reboot-timeout=1m", "-reboot-timeout needs -reboot"),
+        ("-at-a-time=1 -reboot -reboot-timeout=0", "-reboot-timeout is not positive"),
+    ] {
+        let (is_ok, text) = run(&a, "query", &format!("{arguments} deploy"));
+        assert!(!is_ok && !has_run(&a) && text.contains(error), "{arguments}: {text}");
     }
 }

@@ -108,7 +108,7 @@ fn file_is_kept_through_a_broken_template_and_a_restart() {
     agent.start(&[]);
     agent.wait_log("did not update out: the agent has found no other member yet");
     assert_eq!(agent.read("out"), "a;b;");
-    let services = ["/v1/services", "/v1/services/web", "/v1/service-changes", "/v1/sd/prometheus?service=*"];
+    let services = ["/v1/services", "/v1/services/web", "/v1/sd/prometheus?service=*"];
     for path in ["/v1/render/n", "/v1/sd/prometheus", "/v1/sd/traefik"].into_iter().chain(services) {
         let reply = get(&address(&agent, "HTTP"), path);
         assert!(reply.status == 503 && reply.has("retry-after: 1"), "{path}: {reply:?}");
@@ -328,7 +328,7 @@ fn rolling_query_stops_after_the_batch_with_a_failure() {
     ];
     assert!(!is_ok && text.lines().count() == 5, "{text}");
     assert!(text.lines().zip(wanted).all(|(line, start)| line.starts_with(start)), "{text}");
-    let (is_ok, text) = run(&a, "query", "-at-a-time=1 -node=b -node=d -format=json deploy 2");
+    let (is_ok, text) = run(&a, "query", "-at-a-time=1 -node=b -node=d -allow-outage -format=json deploy 2");
     assert!(is_ok && text.matches(r#""response":"done\n""#).count() == 2, "{text}");
     assert!(!run(&b, "query", "-at-a-time=1 -node=a -node=typo deploy 3").0);
     assert!(run(&b, "query", "-at-a-time=1 -timeout=-1s deploy 4").1.contains("-timeout is negative"));

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 
 use crate::agents::{Agent, Program, hashicorp_serf_is_installed};
-use crate::harness::host::{Host, converge};
+use crate::harness::host::{Host, converge, free_address};
 use crate::harness::http::{Stream, get, send, write};
 use crate::harness::in_process::InProcess;
 use crate::harness::wait::until;
@@ -177,6 +177,20 @@ fn clients_without_access_cannot_write_or_read_the_errors_of_checks() {
     let checks = json!([{"name": "ttl", "scope": "service", "status": "failing"}]);
     assert_eq!(get(&public, "/v1/services/web").json()[0]["checks"], checks);
     assert_eq!(Stream::open(&public, "GET /v1/service-changes", "").event().1["instance"]["checks"], checks);
+}
+
+#[test]
+fn stream_of_an_agent_without_its_cluster_is_open_and_is_synced_after_the_join() {
+    let (peer, peer_http) = local("b", &[]);
+    register(&peer_http, "web-1", &json!({"name": "web", "port": 80}));
+    let agent = configured("a", &json!({"retry_join": [free_address()]}));
+    let http = address(&agent, "HTTP");
+
+    let mut stream = Stream::open(&http, "GET /v1/service-changes", "");
+    assert_eq!(get(&http, "/v1/services").status, 503);
+
+    agent.join(&peer);
+    assert_eq!([stream.event().0, stream.event().0], ["added", "synced"]);
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use serfdom_client::message::{Condition, Member, MembersFilteredRequest, Status};
-use serfdom_client::remote::CallError;
 use serfdom_client::remote::health::{self, HealthItem};
+use serfdom_client::remote::{CallError, maintenance};
 use serfdom_client::{Client, Error, Text};
 
 use super::filter::problem_words;
@@ -20,6 +20,8 @@ pub(super) struct Listing {
     pub(super) conditions: BTreeMap<Text, Condition>,
     /// The failing checks and the drains of live members, by name. Only a table on a terminal has them.
     pub(super) items: BTreeMap<Text, Vec<HealthItem>>,
+    /// The versions of Serfdom, by name. Only `-detailed` has them.
+    pub(super) versions: BTreeMap<String, String>,
     /// Whether the agent is HashiCorp's or Serfdom 0.1.0 (`48e933f`), which has only the tags.
     pub(super) is_from_tags: bool,
 }
@@ -74,6 +76,23 @@ impl Listing {
             }
         }
         Ok(())
+    }
+
+    /// An agent without this call reports no versions.
+    pub(super) async fn add_versions(&mut self, agent: &Client) -> Result<(), Error> {
+        let mut all = match maintenance::versions(agent).await {
+            Ok(versions) => versions,
+            Err(CallError::Client(error)) if !matches!(error, Error::Agent(_)) => return Err(error),
+            Err(_) => return Ok(()),
+        };
+
+        self.versions =
+            self.members.iter().filter_map(|member| all.remove_entry(&member.name.to_string())).collect();
+        Ok(())
+    }
+
+    pub(super) fn version(&self, member: &Member) -> Option<&str> {
+        self.versions.get(&member.name.to_string()).map(String::as_str)
     }
 
     fn select(&mut self, words: &[&str]) {

@@ -45,9 +45,9 @@ pub(super) async fn watch(
     let now = || Local::now().format("%H:%M:%S");
     let (mut shown, mut last_change) = (None, format!("Watching since {}.", now()));
     loop {
-        match Listing::request(agent, filter, out).await {
+        match request(agent, filter, flags, out).await {
             Ok(listing) if shown.as_ref() == Some(&listing) => {}
-            Ok(listing) if out.is_json => out.record("", &document(&shown.insert(listing).members)),
+            Ok(listing) if out.is_json => out.record("", &document(shown.insert(listing))),
             Ok(listing) => {
                 // On a terminal, the members replace the previous list. Otherwise an empty line separates lists.
                 let separator = if shown.is_some() && !out.is_terminal { "\n" } else { "" };

@@ -118,7 +118,7 @@ impl<'a> Execution<'a> {
             };
             let Ok(Ok(progress)) = progress else {
                 // The handler may have restarted this agent after its response.
-                return self.response(node).await.unwrap_or_else(|| Outcome::failed(AGENT_IS_SILENT));
+                return self.response(node).await.unwrap_or_else(|| Outcome::unknown(AGENT_IS_SILENT));
             };
 
             let limit = &self.limit;
@@ -128,7 +128,8 @@ impl<'a> Execution<'a> {
                     return Outcome::failed(format!("the handler still runs after {limit}; raise -timeout"));
                 }
                 Ok(Progress::Waiting) if has_ended => {
-                    return self.lost(node, &format!("the node has not received the query within {limit}"));
+                    let reason = format!("the node has not received the query within {limit}");
+                    return self.response_or(node, Outcome::failed(reason));
                 }
                 Ok(Progress::Running | Progress::Waiting) => {}
                 Err(MemberError::Unanswered(error)) if has_ended => {
@@ -167,9 +168,13 @@ impl<'a> Execution<'a> {
 
     /// The outcome on a node whose result is lost. Its response may have arrived before.
     fn lost(&self, node: &Text, reason: &str) -> Outcome {
+        self.response_or(node, Outcome::unknown(reason))
+    }
+
+    fn response_or(&self, node: &Text, failure: Outcome) -> Outcome {
         match self.received.borrow().responses.get(node) {
             Some(response) => Outcome::response(response),
-            None => Outcome::failed(reason),
+            None => failure,
         }
     }
 
@@ -182,20 +187,22 @@ impl<'a> Execution<'a> {
 
         match (received.responses.get(node), &received.end) {
             (Some(response), _) => Some(Outcome::response(response)),
-            (None, Some(Err(reason))) => Some(Outcome::failed(reason.to_string())),
-            (None, _) if received.gone.contains(node) => Some(Outcome::failed(MEMBER_IS_GONE)),
+            (None, Some(Err(reason @ Interruption::NotSent(_)))) => Some(Outcome::failed(reason.to_string())),
+            (None, Some(Err(reason))) => Some(Outcome::unknown(reason.to_string())),
+            (None, _) if received.gone.contains(node) => Some(Outcome::unknown(MEMBER_IS_GONE)),
             (None, _) => None,
         }
     }
 
     /// The outcome on a node that reports no results, and has not responded.
     fn silence(&self, node: &Text) -> Outcome {
-        let cause = if self.received.borrow().acks.contains(node) {
-            "the handler is missing, has failed, still runs, or printed nothing or too much"
-        } else {
-            "the node did not acknowledge the query"
-        };
-        Outcome::failed(format!("no response in {}: {cause}", self.limit))
+        let start = format!("no response in {}", self.limit);
+        if !self.received.borrow().acks.contains(node) {
+            return Outcome::failed(format!("{start}: the node did not acknowledge the query"));
+        }
+
+        let cause = "the handler is missing, has failed, still runs, or printed nothing or too much";
+        Outcome::unknown(format!("{start}: {cause}"))
     }
 }
 

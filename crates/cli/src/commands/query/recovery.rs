@@ -1,19 +1,12 @@
 //! Waits until the members that were in service before a batch are in service again.
 
 use serfdom_client::remote::CallError;
-use serfdom_client::remote::queries::{self, Availability, MemberError, Problem};
+use serfdom_client::remote::queries::{self, Availability, MemberError};
 use tokio::sync::Mutex;
 
 use super::execution::Execution;
-use super::report::progress;
+use super::wait::{Obstacle, retry};
 use super::*;
-
-/// Time between two requests to the agent.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Time between two tests of a member. Each attempts all of its checks.
-const TEST_INTERVAL: Duration = Duration::from_millis(500);
-/// A shorter wait prints no progress.
-const QUIET_TIME: Duration = Duration::from_millis(300);
 
 /// The availability of members, by name.
 pub(super) type Listing = BTreeMap<String, Availability>;
@@ -21,43 +14,9 @@ pub(super) type Listing = BTreeMap<String, Availability>;
 pub(super) struct Recovery<'a> {
     flags: &'a Flags,
     /// `-health-timeout`. With zero, nothing waits.
-    limit: GoDuration,
+    pub(super) limit: GoDuration,
     /// It is replaced after an error: a handler may restart this agent too.
     agent: Mutex<Client>,
-}
-
-/// Why a wait goes on.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Obstacle {
-    /// The agent lists this problem of the member.
-    #[error("{}", .0.reason)]
-    Listed(Problem),
-    /// The agent lists this problem of one among several members.
-    #[error("{member}: {}", .problem.reason)]
-    ListedFor { member: String, problem: Problem },
-    /// The member has found this problem in a test.
-    #[error("{}", .0.reason)]
-    Tested(Problem),
-    #[error("its checks were not tested: {0}")]
-    TestUnanswered(MemberError),
-    #[error("its checks were not tested: {0}")]
-    TestNotSent(CallError),
-    #[error("its handler still runs")]
-    HandlerRuns,
-    #[error("the agent is not reached: {0}")]
-    AgentNotReached(Error),
-    #[error("the agent does not respond")]
-    SilentAgent,
-}
-
-impl Obstacle {
-    /// The time until the next look.
-    fn pause(&self) -> Duration {
-        match self {
-            Self::Tested(_) | Self::TestUnanswered(_) | Self::TestNotSent(_) => TEST_INTERVAL,
-            _ => POLL_INTERVAL,
-        }
-    }
 }
 
 /// A member that has handled the query is not in service again within `-health-timeout`.
@@ -111,7 +70,7 @@ impl<'a> Recovery<'a> {
             }
 
             // The listing may be older than the handler's last step, so the member has the last word.
-            let agent = self.agent.lock().await.clone();
+            let agent = self.agent().await;
             match queries::test(&agent, name, time_left).await {
                 Ok(Ok(now)) => require_no_loss(&now).map_err(Obstacle::Tested),
                 // The handler has installed another program.
@@ -160,63 +119,66 @@ impl<'a> Recovery<'a> {
         waited.map_err(|obstacle| OutOfService::AnyMember { limit: self.limit, obstacle })
     }
 
-    /// Repeats `look` until it succeeds. The error is the last obstacle at the time limit.
+    /// Repeats `look` until it succeeds, for up to `-health-timeout`.
     async fn wait(
         &self,
         subject: &str,
-        mut look: impl AsyncFnMut(Duration) -> Result<(), Obstacle>,
+        look: impl AsyncFnMut(Duration) -> Result<(), Obstacle>,
     ) -> Result<(), Obstacle> {
-        let limit = self.limit.to_std();
-        if limit.is_zero() {
+        if self.limit.to_std().is_zero() {
             return Ok(());
         }
+        retry(self.limit, subject, look).await
+    }
 
-        let start = Instant::now();
-        let mut shown = String::new();
-        loop {
-            let time_left = limit.saturating_sub(start.elapsed());
-            let obstacle = match timeout(time_left + TIMEOUT, look(time_left)).await {
-                Ok(Ok(())) => return Ok(()),
-                Ok(Err(obstacle)) => obstacle,
-                Err(_) => return Err(Obstacle::SilentAgent),
-            };
-            if start.elapsed() >= limit {
-                return Err(obstacle);
-            }
-
-            let reason = obstacle.to_string();
-            if start.elapsed() >= QUIET_TIME && reason != shown {
-                shown = reason;
-                progress(&format!("waiting up to {} for {subject}: {shown}", self.limit));
-            }
-            sleep(obstacle.pause()).await;
-        }
+    /// The latest connection to the agent.
+    pub(super) async fn agent(&self) -> Client {
+        self.agent.lock().await.clone()
     }
 
     /// The availability of each of these members, as the agent lists it.
-    pub(super) async fn listing(&self, names: &BTreeSet<String>) -> Result<Listing, Obstacle> {
+    async fn listing(&self, names: &BTreeSet<String>) -> Result<Listing, Obstacle> {
         let mut agent = self.agent.lock().await;
-        let listed = match request_listing(&agent, names).await {
-            Ok(listed) => listed,
-            Err(error) => {
-                if let Ok(connection) = reconnect(self.flags).await {
-                    *agent = connection;
-                }
-                return Err(Obstacle::AgentNotReached(error));
-            }
-        };
+        let listing = request_listing(&agent, names).await;
+        self.reconnect_after_error(&mut agent, listing).await
+    }
 
-        let availability = |name: &String| listed.get(name).cloned().unwrap_or_else(Availability::absent);
-        Ok(names.iter().map(|name| (name.clone(), availability(name))).collect())
+    /// Whether the agent lists a member as failed, leaving or left.
+    pub(super) async fn is_gone(&self, node: &Text) -> Result<bool, Obstacle> {
+        let filter =
+            MembersFilteredRequest { status: "(?:failed|leaving|left)".into(), ..Default::default() };
+
+        let mut agent = self.agent.lock().await;
+        let gone = agent.members_filtered(filter).await;
+        let gone = self.reconnect_after_error(&mut agent, gone).await?;
+        Ok(gone.iter().any(|member| member.name == *node))
+    }
+
+    async fn reconnect_after_error<T>(
+        &self,
+        agent: &mut Client,
+        result: Result<T, Error>,
+    ) -> Result<T, Obstacle> {
+        if result.is_err()
+            && let Ok(connection) = reconnect(self.flags).await
+        {
+            *agent = connection;
+        }
+        result.map_err(Obstacle::AgentNotReached)
     }
 }
 
-async fn request_listing(agent: &Client, names: &BTreeSet<String>) -> Result<Listing, Error> {
-    if let Ok(listing) = queries::availability(agent, names).await {
-        return Ok(listing);
-    }
+/// The availability of each of these members, also of those that the agent does not list.
+pub(super) async fn request_listing(agent: &Client, names: &BTreeSet<String>) -> Result<Listing, Error> {
+    let listed: Listing = match queries::availability(agent, names).await {
+        Ok(listed) => listed,
+        // HashiCorp's agent and Serfdom 0.1.0 (`48e933f`) have only tags.
+        Err(_) => {
+            let members = agent.members().await?;
+            members.iter().map(|member| (member.name.to_string(), Availability::of_member(member))).collect()
+        }
+    };
 
-    // HashiCorp's agent and Serfdom 0.1.0 (`48e933f`) have only tags.
-    let members = agent.members().await?;
-    Ok(members.iter().map(|member| (member.name.to_string(), Availability::of_member(member))).collect())
+    let availability = |name: &String| listed.get(name).cloned().unwrap_or_else(Availability::absent);
+    Ok(names.iter().map(|name| (name.clone(), availability(name))).collect())
 }

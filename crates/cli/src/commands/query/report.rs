@@ -19,6 +19,8 @@ pub(super) enum Status {
 /// What has happened on one node.
 pub(super) struct Outcome {
     pub(super) status: Status,
+    /// Whether a restart of an agent can explain the failure: a signal has ended the handler, or its result is lost.
+    pub(super) is_interrupted: bool,
     /// Why the node has failed or was skipped.
     reason: String,
     exit_code: Option<i32>,
@@ -29,11 +31,23 @@ pub(super) struct Outcome {
 
 impl Outcome {
     fn new(status: Status, reason: String) -> Self {
-        Self { status, reason, exit_code: None, output: String::new(), omitted_bytes: 0 }
+        Self {
+            status,
+            is_interrupted: false,
+            reason,
+            exit_code: None,
+            output: String::new(),
+            omitted_bytes: 0,
+        }
     }
 
     pub(super) fn failed(reason: impl Into<String>) -> Self {
         Self::new(Status::Failed, reason.into())
+    }
+
+    /// A failure of a node whose handler may have succeeded.
+    pub(super) fn unknown(reason: impl Into<String>) -> Self {
+        Self { is_interrupted: true, ..Self::failed(reason) }
     }
 
     pub(super) fn skipped(reason: impl Into<String>) -> Self {
@@ -52,7 +66,14 @@ impl Outcome {
             HandlerStatus::Skipped => Status::Skipped,
             _ => Status::Failed,
         };
-        Self { status, reason, exit_code, output, omitted_bytes }
+        let is_interrupted =
+            status == Status::Failed && exit_code.is_none() && reason.starts_with("signal: ");
+        Self { status, is_interrupted, reason, exit_code, output, omitted_bytes }
+    }
+
+    /// Turns an interrupted handler into a success. The output stays.
+    pub(super) fn succeed(&mut self) {
+        self.status = Status::Ok;
     }
 
     /// Turns a success into a failure. The exit code and the output stay.

@@ -4,6 +4,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use super::execution::{Addressing, Execution};
 use super::report::{Detail, Report};
+use super::targets::require_complete_members;
 use super::*;
 
 pub(super) async fn run(
@@ -12,6 +13,9 @@ pub(super) async fn run(
     selectors: &Selectors,
     out: &mut Output,
 ) -> Result {
+    if query.filter_tags.iter().flatten().next().is_some() {
+        require_complete_members(agent).await?;
+    }
     let nodes = selectors.live_names(agent, query).await?;
     let addressing = if selectors.is_empty() { Addressing::Filters } else { Addressing::Names };
 

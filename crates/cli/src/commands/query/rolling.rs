@@ -5,12 +5,14 @@
 
 use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom_client::remote::health::{HealthStatus, Verdict};
 
 use super::execution::{Addressing, Execution};
+use super::planner::{Batch, Plan, Planner};
+use super::reboot::Reboot;
 use super::recovery::{Listing, OutOfService, Recovery};
 use super::report::{Detail, Outcome, Report, Status, progress};
-use super::targets::require_named_nodes;
+use super::targets::{require_complete_members, require_named_nodes};
+use super::wait::{Obstacle, retry};
 use super::*;
 
 /// Maximum size of a batch. An agent accepts this many pending queries from one client.
@@ -22,8 +24,15 @@ const NAMES_SHOWN: usize = 5;
 
 /// The size of the batches, or `None` for an ordinary query.
 pub(super) fn batch_size(flags: &Flags) -> Result<Option<usize>> {
+    if flags.given("reboot-timeout").is_some() && !flags.is_on("reboot") {
+        return Err("Error: -reboot-timeout needs -reboot".into());
+    }
+    let switch = ["stop-on-failure", "allow-outage", "reboot"].into_iter().find(|name| flags.is_on(name));
+    if let (Some(name), None) = (switch, flags.given("at-a-time")) {
+        return Err(format!("Error: -{name} needs -at-a-time").into());
+    }
+
     match flags.given("at-a-time").map(|_| usize::try_from(flags.integer("at-a-time"))) {
-        None if flags.is_on("stop-on-failure") => Err("Error: -stop-on-failure needs -at-a-time".into()),
         None if flags.given("health-timeout").is_some() => {
             Err("Error: -health-timeout needs -at-a-time".into())
         }
@@ -48,25 +57,36 @@ pub(super) async fn run(
         _ => {}
     }
     let recovery = Recovery::new(flags, agent)?;
+    let reboot = Reboot::of(flags, agent).await?;
 
+    require_complete_members(agent).await?;
     let members = selectors.members(agent, &query, "(?:alive|failed)").await?;
     require_named_nodes(&query, &members)?;
-    let names = members.iter().map(|member| member.name.to_string()).collect();
-    let before = recovery.listing(&names).await.map_err(failed("Error retrieving members"))?;
 
+    let planner = Planner {
+        flags,
+        query: &query,
+        selectors,
+        size,
+        selected: members.iter().map(|member| member.name.to_string()).collect(),
+        // All calls pass through this agent, and a reboot of its machine ends the command.
+        last: reboot.as_ref().map(|reboot| reboot.local.clone()),
+        protected: BTreeSet::new(),
+    };
     let report = Report::new(members.len(), Detail::Brief);
     let remaining = members.into_iter().map(|member| member.name).collect();
-    Rollout { flags, query, selectors, size, recovery, remaining, before, report, out }.run().await
+    let before = Listing::new();
+    Rollout { flags, query: &query, planner, recovery, reboot, remaining, before, report, out }.run().await
 }
 
 struct Rollout<'a> {
     flags: &'a Flags,
-    query: QueryRequest,
-    selectors: &'a Selectors,
-    size: usize,
+    query: &'a QueryRequest,
+    planner: Planner<'a>,
     recovery: Recovery<'a>,
-    /// The nodes that have not had their turn.
-    remaining: VecDeque<Text>,
+    reboot: Option<Reboot>,
+    /// The nodes that have not had their turn, sorted by name.
+    remaining: Vec<Text>,
     /// The availability of all selected members before the current batch.
     before: Listing,
     report: Report,
@@ -75,12 +95,14 @@ struct Rollout<'a> {
 
 /// Why no further batch starts.
 enum Stop {
-    /// With `-stop-on-failure`.
+    /// With `-stop-on-failure` or `-reboot`.
     Failure,
     /// The record of a node has the reason.
     NotReturned,
     /// No record has this reason.
     OutOfService(OutOfService),
+    /// No batch was possible within `-health-timeout`.
+    NoBatch(Obstacle),
 }
 
 impl Rollout<'_> {
@@ -94,54 +116,51 @@ impl Rollout<'_> {
                 return Err(message.into());
             }
 
-            // The agent keeps each query until its timeout, or until the connection closes.
-            let agent = reconnect(self.flags).await?;
-            let batch = self.next_batch(&agent).await?;
-            if !batch.is_empty() {
-                stop = self.run_batch(&agent, &batch).await.err();
-            }
+            stop = self.step().await.err();
         }
 
-        let skipped = match stop {
-            None | Some(Stop::Failure) => Outcome::skipped("an earlier node has failed"),
-            Some(Stop::NotReturned | Stop::OutOfService(_)) => {
-                Outcome::skipped("another node is not in service")
+        let skipped = Outcome::skipped(match stop {
+            None | Some(Stop::Failure) => "an earlier node has failed",
+            Some(Stop::NotReturned | Stop::OutOfService(_) | Stop::NoBatch(Obstacle::Outage(_))) => {
+                "another node is not in service"
             }
-        };
+            Some(Stop::NoBatch(_)) => "the agent has no complete member list",
+        });
         for node in &self.remaining {
             self.report.print(node, &skipped, Duration::ZERO, self.out);
         }
 
         let result = self.report.finish(self.out);
-        match stop {
-            Some(Stop::OutOfService(reason)) => {
-                Err(format!("Error: {}", escape_control(reason.to_string())).into())
+        let reason = match stop {
+            None | Some(Stop::Failure | Stop::NotReturned) => return result,
+            Some(Stop::OutOfService(reason)) => reason.to_string(),
+            Some(Stop::NoBatch(Obstacle::Outage(outage))) => {
+                format!("{outage}. Repair the other members, or add -allow-outage")
             }
-            _ => result,
-        }
+            Some(Stop::NoBatch(obstacle)) => {
+                format!("the agent has no complete member list after {}: {obstacle}", self.recovery.limit)
+            }
+        };
+        Err(format!("Error: {}", escape_control(reason)).into())
     }
 
-    /// Takes the next nodes, and reports those that it skips.
-    async fn next_batch(&mut self, agent: &Client) -> Result<Vec<Text>> {
-        // An operator may have drained a node during the previous batch.
-        let current = self.selectors.members(agent, &self.query, "alive").await?;
-        let is_drained = |member: &Member| Verdict::of_tags_of(member).has(HealthStatus::Drained);
+    /// Waits until a batch is possible, and runs it.
+    async fn step(&mut self) -> Result<(), Stop> {
+        let Self { planner, recovery, remaining, .. } = self;
+        let look = async |time_left: Duration| planner.plan(remaining.as_slice(), time_left).await;
+        let plan = retry(recovery.limit, "the next batch", look).await.map_err(Stop::NoBatch)?;
 
-        let mut batch = Vec::new();
-        while batch.len() < self.size
-            && let Some(node) = self.remaining.pop_front()
-        {
-            let reason = match current.iter().find(|member| member.name == node) {
-                _ if self.query.filter_nodes.is_some() => None,
-                None => Some("the member is not alive, or no longer matches"),
-                Some(member) => is_drained(member).then_some("the member is drained"),
-            };
-            match reason {
-                Some(reason) => self.report.print(&node, &Outcome::skipped(reason), Duration::ZERO, self.out),
-                None => batch.push(node),
-            }
+        let Plan { agent, listing, batch: Batch { nodes, skipped, warnings } } = plan;
+        self.before = listing;
+        self.remaining.retain(|node| !nodes.contains(node) && !skipped.contains_key(node));
+        for (node, reason) in skipped {
+            self.report.print(&node, &Outcome::skipped(reason), Duration::ZERO, self.out);
         }
-        Ok(batch)
+        for warning in &warnings {
+            info::warn(warning);
+        }
+
+        if nodes.is_empty() { Ok(()) } else { self.run_batch(&agent, &nodes).await }
     }
 
     /// Queries the nodes, and waits until the next batch may start.
@@ -150,7 +169,7 @@ impl Rollout<'_> {
         progress(&format!("running '{}' on {}", self.query.name, first_of(&names, NAMES_SHOWN)));
 
         let start = Instant::now();
-        let execution = Execution::start(agent, &self.query, batch, Addressing::Names).await;
+        let execution = Execution::start(agent, self.query, batch, Addressing::Names).await;
         for node in batch {
             // The member's own word is newer than the listing.
             if let Some(availability) = execution.availability_before(node) {
@@ -158,7 +177,7 @@ impl Rollout<'_> {
             }
         }
 
-        let Self { recovery, before, report, out, .. } = self;
+        let Self { recovery, reboot, before, report, out, .. } = self;
         let recover = async |node: &Text| {
             let (name, is_testable) = (node.to_string(), execution.availability_before(node).is_some());
             recovery.of_member(&name, &before[&name], is_testable).await
@@ -166,7 +185,10 @@ impl Rollout<'_> {
 
         // A success is reported when its node is in service again, and a failure at once.
         let complete = async |node| {
-            let outcome = execution.outcome(node).await;
+            let outcome = match reboot.as_ref() {
+                Some(reboot) => reboot.outcome(agent, &execution, recovery, node).await,
+                None => execution.outcome(node).await,
+            };
             let returned = if outcome.status == Status::Ok { recover(node).await } else { Ok(()) };
             (node, outcome, returned)
         };
@@ -188,7 +210,10 @@ impl Rollout<'_> {
         if !have_all_returned {
             return Err(Stop::NotReturned);
         }
-        if !failed_handlers.is_empty() && (self.flags.is_on("stop-on-failure") || self.remaining.is_empty()) {
+
+        // A handler that has failed may still have started its reboot.
+        let stops_on_failure = self.flags.is_on("stop-on-failure") || self.flags.is_on("reboot");
+        if !failed_handlers.is_empty() && (stops_on_failure || self.remaining.is_empty()) {
             return Err(Stop::Failure);
         }
 

@@ -32,8 +32,7 @@ impl Selectors {
         if let Some(service) = &self.service {
             services::request(SERVICES_ERROR, find(agent, service)).await?;
         } else if !self.tags.is_empty() {
-            let (catalog, _) = request_catalog(agent, node_name(agent).await?.to_string()).await?;
-            require_complete(&catalog)?;
+            require_complete_members(agent).await?;
         }
         Ok(())
     }
@@ -69,6 +68,12 @@ impl Selectors {
         }
         Ok(members.into_iter().map(|member| member.name).collect())
     }
+}
+
+/// Fails unless the agent has the member list of its cluster.
+pub(super) async fn require_complete_members(agent: &Client) -> Result {
+    let (catalog, _) = request_catalog(agent, node_name(agent).await?.to_string()).await?;
+    require_complete(&catalog)
 }
 
 /// Fails unless each `-node` is alive, and among these members.
