@@ -63,6 +63,27 @@ def deploy_under_load(count):
     assert all(old != new for old, new in zip(before, processes(count))), "a server has not restarted"
 
 
+def last_server_stays_while_the_other_is_broken():
+    """web-1 is healthy and has the first name. web-2 has no process, and its deploy fails."""
+    write("/run/web-2.full", "")
+    run("kill $(cat /run/web-2.pid)")
+    until("the failure", lambda: bool(re.search(r"web +1 of 2", run("serf services"))))
+    until("Caddy", behind_proxy(80), {1})
+    healthy = processes(1)
+
+    with no_request_lost("one of two servers broken", 80):
+        code, lines = in_terminal("serf query -service=web -at-a-time=1 -health-timeout=2s deploy v17")
+        output = "\n".join(lines)
+        assert code == 1 and "[1/2] web-2 failed" in output and "[2/2] web-1 skipped" in output, output
+        assert as_printed("web-1 is the last healthy member of the service 'web'") in output, output
+        assert processes(1) == healthy, "the last healthy server has restarted"
+
+        os.remove("/run/web-2.full")
+        output = run(as_printed(DEPLOY))
+        assert output.startswith("[1/2] web-2 ok") and output.endswith("2 ok, 0 failed, 0 skipped\n"), output
+        until("Caddy", behind_proxy(80), {1, 2})
+
+
 def in_terminal(command):
     """Returns the exit code, and each line with the time of its arrival."""
     ours, theirs = pty.openpty()
@@ -110,7 +131,8 @@ def hashicorp_agent_sees_an_ordinary_query():
     until("the member", lambda: "alive" in run("serf members -name=old"), True)
     known = len(log.read_text().splitlines())
 
-    output = run("serf query -where 'role=*' -node=old -node=web-1 -at-a-time=2 -format=json deploy v18")
+    # One batch takes the whole selection.
+    output = run("serf query -where 'role=*' -node=old -node=web-1 -at-a-time=2 -allow-outage -format=json deploy v18")
     records = {record["node"]: record for record in map(json.loads, output.splitlines())}
     assert records["web-1"]["exit_code"] == 0 and "exit_code" not in records["old"], output
     assert records["old"]["response"] == Path("deployed").read_text() == "v18\n", output
@@ -143,6 +165,7 @@ def isolated(serf):
     for number in 1, 2:
         start_server(number)
     deploy_under_load(2)
+    last_server_stays_while_the_other_is_broken()
     for number in 3, 4, 5:
         start_server(number)
     deploy_under_load(5)

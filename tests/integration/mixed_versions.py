@@ -42,6 +42,7 @@ class Client:
 
     def __init__(self, name, program, agent):
         self.name = name
+        self.program = program
         self.agent = agent
         self.command = partial(agent.command, program=program)
 
@@ -207,10 +208,12 @@ def use_events_and_queries(client, agents):
     for agent in agents:
         until(f"the event at {agent.name}", lambda it=agent: it.read("deployed").split().count(client.name), 1)
 
+    # Only one instance of "jobs" is in service. The released program does not guard it, and lacks the flag.
+    outage = "" if client.program == os.environ[OLD_VARIABLE] else "-allow-outage"
     for query, wanted in [
         ("-results works", ("ok", 0, "done\n")),
         ("-results fails", ("failed", 3, "broken\n")),
-        ("-at-a-time=2 works", ("ok", 0, "done\n")),
+        (f"-at-a-time=2 {outage} works", ("ok", 0, "done\n")),
     ]:
         results = client.results(f"-timeout=30s {query}")
         assert results == {agent.name: wanted for agent in agents}, f"{query}: {results}"

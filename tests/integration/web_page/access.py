@@ -20,7 +20,7 @@ def public_listener_is_read_only(page):
     if [name for _, name in socket.if_nameindex()] != ["lo"]:
         print("skipped: public_listener_is_read_only: it needs a network namespace")
         return "not run"
-    agent = Agent("public-1", http_addr="0.0.0.0:7374")
+    agent = Agent("public-1", http_addr="0.0.0.0:7374", services=[{"name": "web", "port": 80}])
     agent.command("kv", "put", "flag", "on")
 
     page.open(agent, "members")
@@ -30,6 +30,10 @@ def public_listener_is_read_only(page):
     assert not page.texts("form")
     page.go("values/flag")
     page.shows(".value", "on")
+    assert not page.texts("button")
+    page.go("members/public-1")
+    page.shows(".heading", "read-only", "rpc_auth")
+    page.lists("web")
     assert not page.texts("button")
 
 

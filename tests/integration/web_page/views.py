@@ -1,5 +1,6 @@
 """Services, members and the map, in small clusters."""
 
+import json
 import signal
 from urllib.request import Request
 
@@ -168,6 +169,33 @@ def reason_of_a_drain_is_shown(page):
         page.shows(".problems li", f"drained {reason}")
 
 
+def version_of_a_member_is_shown(page):
+    local = Agent("lb-1")
+    Agent("web-1", local)
+    version = json.loads(local.request("GET v1/summary"))["version"]
+    page.open(local, "members")
+    page.lists(version, version, selector=".version")
+    page.go("members/web-1")
+    page.shows(".facts", f"Version {version}")
+
+
+def entries_from_before_a_restart_keep_their_times(page):
+    agent = Agent("lb-1")
+    page.open(agent, "activity")
+    # Only the history is simulated.
+    page.script("""
+        const entry = (hours, node, change, reason = "") => ({ time: new Date(Date.now() - hours * 3.6e6), node, change, reason });
+        const entries = [entry(5.5, "lb-1", "drained", "disk swap"), entry(4, "web-1", "excluded"), entry(0, "lb-1", "restarted")];
+        const original = fetch;
+        window.fetch = (url, options) => url === "v1/history" ? Response.json({ entries }) : original(url, options);""")
+    agent.request("PUT v1/local/drain")
+    page.shows(".timeline li", "web-1 excluded by a key rotation")
+    page.shows(".timeline li", "lb-1 restarted")
+    page.go("members/lb-1")
+    page.shows("[aria-label=Reasons]", "Member drained disk swap", "· 5 h")
+
+
 TESTS = [services_show_the_reason_for_each_missing_instance, list_follows_the_members_and_search_is_in_the_url,
          list_follows_reachability_without_an_event, unknown_kind_of_change_appears_with_its_word,
-         changes_that_follow_others_closely_are_not_misreported, reason_of_a_drain_is_shown]
+         changes_that_follow_others_closely_are_not_misreported, reason_of_a_drain_is_shown, version_of_a_member_is_shown,
+         entries_from_before_a_restart_keep_their_times]

@@ -1,4 +1,6 @@
-"""Queries, events and shared values."""
+"""Queries, events, shared values and drains."""
+
+from urllib.parse import quote
 
 from harness import until
 from selenium.webdriver import Keys
@@ -108,5 +110,63 @@ def values_are_created_edited_and_deleted(page):
     until("the deletion", lambda: set(agent.values()), {"limit"})
 
 
+def other_member_is_drained_with_a_reason_and_returns(page):
+    name, reason = "web/1?#%", "<b>disk</b> & fan+1"
+    local = Agent("lb-1")
+    other = Agent(name, local, services=[{"name": "web", "port": 80}])
+    page.open(local, f"members/{quote(name, safe='')}")
+    page.lists("web")
+
+    page.activate(f"Drain {name}")
+    assert page.focused() == "Reason (optional)"
+    page.submit("Reason (optional)", "x" * 201)
+    page.shows(".status[data-state=failed]", "200")
+    page.check_console("status of 400")
+
+    # An update keeps the input and the focus.
+    page.fill("Reason (optional)", reason)
+    other.request("PUT v1/local/services/api", {"name": "api", "port": 9000})
+    page.shows("tbody th", "api")
+    page.press(Keys.ENTER)
+    page.shows(".status", "Drained. Warning:", "restart")
+    page.shows("[aria-label=Reasons]", f"Member drained {reason} (from lb-1)")
+    until("the focus", page.focused, f"End drain of {name}")
+
+    page.press(Keys.ENTER)
+    assert page.focused() == "Cancel"
+    page.activate("End drain now")
+    page.shows(".status", "Drain ended.")
+    page.shows("h1", f"{name} healthy")
+    page.activate("Close")
+    assert page.focused() == f"Drain {name}" and not page.texts("form")
+
+
+def one_service_is_drained_with_a_reason_and_returns(page):
+    local = Agent("lb-1")
+    other = Agent("web-1", local, services=[{"name": "web", "id": "web-a", "port": 80}, {"name": "api", "port": 9000}])
+    page.open(local, "services/web")
+    page.lists("web-1 web-a")
+
+    page.activate("Drain web-a on web-1")
+    page.submit("Reason (optional)", "upgrade")
+    page.shows("tbody tr", "Service drained upgrade (from lb-1)")
+    until("the focus", page.focused, "End drain of web-a on web-1")
+    page.go("members/web-1")
+    page.shows("tbody tr", "api healthy")
+
+    # The drain of the member does not hide that of the service.
+    other.request("PUT v1/local/drain")
+    page.shows("[aria-label=Reasons]", "Member drained", "Service web-a drained upgrade")
+    page.shows("tbody tr", "api drained", "Drain")
+    page.activate("End drain of web-a on web-1")
+    page.activate("End drain now")
+    page.shows(".status", "Drain ended.")
+    until("the focus", page.focused, "Drain web-a on web-1")
+
+    other.request("DELETE v1/local/drain")
+    page.shows("tbody tr", "web-a healthy")
+
+
 TESTS = [query_shows_responses_of_matching_members, event_is_fired_or_error_is_shown, events_are_bounded_and_can_be_paused,
-         values_are_browsed_and_followed, values_are_created_edited_and_deleted]
+         values_are_browsed_and_followed, values_are_created_edited_and_deleted,
+         other_member_is_drained_with_a_reason_and_returns, one_service_is_drained_with_a_reason_and_returns]
