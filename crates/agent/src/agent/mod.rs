@@ -331,6 +331,7 @@ impl Agent {
             tasks.retry_addresses.send_replace(JoinList::new(&plan.retry_join));
         }
 
+        self.core.catalog().set_failover(&plan.locality);
         self.core.set_templates(&plan.templates);
         tasks.templates.replace(plan.templates, self.core.local().first_results());
         announced

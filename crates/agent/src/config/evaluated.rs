@@ -9,6 +9,7 @@ use super::settings::Settings;
 use super::values::Values;
 use crate::checks::Check;
 use crate::model::handlers::EventHandlers;
+use crate::model::locality::Locality;
 use crate::templates::Template;
 
 /// The configuration of an agent. [`load`](super::load) creates it.
@@ -51,6 +52,7 @@ pub struct Config {
     /// The address of Consul's API. `None`: the API is disabled.
     pub(crate) consul_addr: Option<SocketAddr>,
     pub(crate) consul_datacenter: String,
+    pub(crate) locality: Locality,
     /// Whether the agent rejects the drains and restarts that other members request.
     pub(crate) disable_remote_maintenance: bool,
     pub(crate) checks: Vec<Check>,

@@ -12,6 +12,7 @@ use super::loading::Loaded;
 use super::service::Definition;
 use crate::checks::Check;
 use crate::model::handlers::EventHandlers;
+use crate::model::locality::Locality;
 use crate::templates::Template;
 
 /// What a running agent does with a new configuration.
@@ -26,6 +27,8 @@ pub(crate) struct Plan {
     pub(crate) checks: Vec<Check>,
     pub(crate) services: Vec<Definition>,
     pub(crate) templates: Vec<Template>,
+    /// A running agent applies only the failover sites and the minimum.
+    pub(crate) locality: Locality,
     pub(crate) signals: SignalSettings,
     pub(crate) disable_remote_maintenance: bool,
     /// The keys that differ from the start, but that a running agent does not change.
@@ -79,6 +82,7 @@ pub(crate) fn plan(started: &Config, loaded: Loaded) -> Result<Plan, Diagnostic>
         checks: config.checks,
         services: config.services,
         templates: config.templates,
+        locality: config.locality,
         signals,
         disable_remote_maintenance: config.disable_remote_maintenance,
         restart_for,

@@ -124,6 +124,11 @@ impl Values {
         value.and_then(|value| T::decode(value).ok()).unwrap_or_default()
     }
 
+    /// Whether a source gives the key a value, so that its default does not apply.
+    pub(super) fn is_set(&self, key: &str) -> bool {
+        self.entries.get(key).is_some_and(|entry| entry.is_set)
+    }
+
     /// The public view of the values and defaults.
     pub(super) fn settings(&self) -> Settings {
         serde_json::from_value(self.with_defaults().into()).unwrap_or_default()

@@ -7,12 +7,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serfdom::proto::serf::Readiness;
 use serfdom::{Condition, Member, Serf};
+use tokio::sync::watch;
 use tokio::task::yield_now;
 
 use self::follower::Follower;
 use self::warnings::Warnings;
 use crate::config::Config;
 use crate::model::catalog::{AWAITS_JOIN, AWAITS_SERVICES, Catalog, RoundTrips};
+use crate::model::locality::Locality;
 use crate::model::view;
 use crate::telemetry::Telemetry;
 use crate::templates::{Cluster, Snapshot};
@@ -22,6 +24,7 @@ pub(crate) struct LiveCatalog {
     serf: Serf,
     telemetry: Telemetry,
     serves_dns: bool,
+    locality: watch::Sender<Arc<Locality>>,
     /// `None` until the first request.
     follower: Mutex<Option<Follower>>,
 }
@@ -58,8 +61,30 @@ impl LiveCatalog {
             serf: serf.clone(),
             telemetry: telemetry.clone(),
             serves_dns: config.dns_addr.is_some(),
+            locality: watch::Sender::new(Arc::new(config.locality.clone())),
             follower: Mutex::default(),
         }
+    }
+
+    /// Where the agent is, as of the last reload. It builds no catalog.
+    pub(crate) fn locality(&self) -> Arc<Locality> {
+        self.locality.borrow().clone()
+    }
+
+    /// Applies the settings of a reload. The site and the zone stay, because the node announces them.
+    pub(crate) fn set_failover(&self, reloaded: &Locality) {
+        let current = self.locality();
+        let locality = Locality { site: current.site.clone(), zone: current.zone.clone(), ..reloaded.clone() };
+        if locality == *current {
+            return;
+        }
+
+        let locality = Arc::new(locality);
+        let mut follower = self.follower.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(follower) = follower.as_mut() {
+            follower.set_locality(locality.clone());
+        }
+        self.locality.send_replace(locality);
     }
 
     /// The catalog for service discovery, complete or not. While the node is cut off, its silent members count as alive.
@@ -105,6 +130,7 @@ impl LiveCatalog {
     pub(crate) fn listed(&self) -> Arc<Catalog> {
         if self.serf.stats().gauges.cut_off {
             Catalog::new(self.serf.name().to_string(), &self.serf.members(), self.awaits_members())
+                .with_locality(self.locality())
         } else {
             self.get()
         }
@@ -121,7 +147,14 @@ impl LiveCatalog {
     /// Waits for the first change after this call. Call it before reading the catalog, so that no change is missed.
     /// The catalog may turn out to be the same. The error means that the node has shut down.
     pub(crate) fn next_change(&self) -> impl Future<Output = Result<(), serfdom::Error>> + Send + use<> {
-        self.with_follower(|follower| follower.updates().next_change())
+        let members = self.with_follower(|follower| follower.updates().next_change());
+        let mut locality = self.locality.subscribe();
+        async move {
+            tokio::select! {
+                result = members => result,
+                Ok(()) = locality.changed() => Ok(()),
+            }
+        }
     }
 
     pub(crate) fn round_trips(&self) -> RoundTrips {
@@ -135,7 +168,12 @@ impl LiveCatalog {
     }
 
     fn with_follower<T>(&self, work: impl FnOnce(&mut Follower) -> T) -> T {
-        let start = || Follower::new(&self.serf, Warnings::new(self.telemetry.clone(), self.serves_dns));
+        let start = || {
+            let warnings = Warnings::new(self.telemetry.clone(), self.serves_dns);
+            let mut follower = Follower::new(&self.serf, warnings);
+            follower.set_locality(self.locality());
+            follower
+        };
         let mut follower = self.follower.lock().unwrap_or_else(PoisonError::into_inner);
         work(follower.get_or_insert_with(start))
     }

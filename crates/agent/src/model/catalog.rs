@@ -16,6 +16,7 @@ pub(crate) use self::editor::Editor;
 pub(crate) use self::slots::Slot;
 use self::slots::Slots;
 use super::instance::{Instance, withdraw_unreachable};
+use super::locality::Locality;
 use super::node::Node;
 use super::selector::Selector;
 use super::service::Service;
@@ -38,11 +39,18 @@ pub(crate) struct Catalog {
     order: Arc<Vec<Slot>>,
     /// The phase of the node when the catalog was built.
     readiness: Readiness,
+    locality: Arc<Locality>,
 }
 
 impl Catalog {
     fn empty(local: String) -> Self {
-        Self { local, slots: Slots::default(), order: Arc::default(), readiness: Readiness::Joining }
+        Self {
+            local,
+            slots: Slots::default(),
+            order: Arc::default(),
+            readiness: Readiness::Joining,
+            locality: Arc::default(),
+        }
     }
 
     /// Builds a catalog of members without announced services.
@@ -61,6 +69,16 @@ impl Catalog {
             editor.insert(node);
         }
         editor.catalog()
+    }
+
+    /// The same nodes, as an agent in another place sees them.
+    pub(crate) fn with_locality(&self, locality: Arc<Locality>) -> Arc<Self> {
+        Arc::new(Self { locality, ..self.clone() })
+    }
+
+    /// Where the local node is. A reload can change it, which [`Self::changes_since`] does not report.
+    pub(crate) fn locality(&self) -> &Locality {
+        &self.locality
     }
 
     /// The name of the local node.
@@ -90,6 +108,13 @@ impl Catalog {
             all.filter(|instance| is_selected(instance.node, instance.service)).collect();
 
         withdraw_unreachable(&mut selection);
+        selection
+    }
+
+    /// Those of [`Self::instances`] that are in the group in use of their service.
+    pub(crate) fn local_instances(&self, is_selected: impl Fn(&Node, &Service) -> bool) -> Vec<Instance<'_>> {
+        let mut selection = self.instances(is_selected);
+        self.locality.retain_local(&mut selection);
         selection
     }
 

@@ -10,6 +10,7 @@ pub(crate) mod handlers;
 pub(crate) mod health;
 pub(crate) mod health_item;
 pub(crate) mod instance;
+pub(crate) mod locality;
 pub(crate) mod members;
 pub(crate) mod names;
 pub(crate) mod node;

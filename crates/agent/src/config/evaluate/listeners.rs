@@ -42,8 +42,14 @@ pub(super) fn addresses(collector: &mut Collector, settings: &Settings, names: H
     Addresses { rpc, http, dns, consul }
 }
 
-/// The datacenter is one label of Consul's DNS names.
-pub(super) fn datacenter(collector: &mut Collector) -> String {
+/// The datacenter is one label of Consul's DNS names. Its default is the site.
+pub(super) fn datacenter(collector: &mut Collector, site: Option<&str>) -> String {
+    if let Some(site) = site
+        && !collector.values().is_set("consul_datacenter")
+    {
+        return site.to_owned();
+    }
+
     let name: String = collector.values().get("consul_datacenter");
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
     if name.len() > LABEL_MAX || !name.bytes().all(is_allowed) {

@@ -10,6 +10,7 @@ mod logging;
 mod network;
 mod node;
 mod services;
+mod sites;
 mod tasks;
 mod warnings;
 
@@ -53,6 +54,7 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     node::set_join_and_leave(collector, &settings, &mut node);
 
     files::load_tags(collector, &settings, &mut node.serf.tags);
+    let locality = sites::locality(collector, &mut node.serf);
     node.serf.gossip.keys = files::keys(collector, &settings, key);
     node::validate_limits(collector, node.serf.clone());
     files::validate_data_dir(collector);
@@ -60,7 +62,7 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
 
     let listeners = listeners::addresses(collector, &settings, names);
     listeners::validate_dns_domain(collector, &settings);
-    let consul_datacenter = listeners::datacenter(collector);
+    let consul_datacenter = listeners::datacenter(collector, locality.site.as_deref());
 
     let checks = tasks::checks(collector, &settings, &node.serf);
     let services = services::evaluate(collector, &checks, &node.serf);
@@ -78,6 +80,7 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
         dns_addr: listeners.dns,
         consul_addr: listeners.consul,
         consul_datacenter,
+        locality,
         disable_remote_maintenance: collector.values().get("disable_remote_maintenance"),
         checks,
         services,

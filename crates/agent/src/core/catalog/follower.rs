@@ -8,6 +8,7 @@ use serfdom::{MemberState, MemberUpdate, MemberUpdates, Name, Serf};
 
 use super::warnings::Warnings;
 use crate::model::catalog::{Catalog, Editor};
+use crate::model::locality::Locality;
 use crate::model::node::Node;
 use crate::model::outages::Outage;
 use crate::model::service::announcement::Problems;
@@ -42,6 +43,11 @@ impl Follower {
 
     pub(super) fn updates(&self) -> &MemberUpdates {
         &self.updates
+    }
+
+    pub(super) fn set_locality(&mut self, locality: Arc<Locality>) {
+        self.editor.set_locality(locality);
+        self.latest = self.editor.catalog();
     }
 
     /// Applies some changes. Returns the catalog if no more are waiting. `readiness` must be read before the call.

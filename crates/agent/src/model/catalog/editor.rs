@@ -8,6 +8,7 @@ use serfdom::proto::serf::Readiness;
 
 use super::Catalog;
 use super::slots::Slot;
+use crate::model::locality::Locality;
 use crate::model::names::{Candidate, hostname_of, make_unique, stable_hash};
 use crate::model::node::{Node, is_unchanged};
 
@@ -47,6 +48,12 @@ impl Editor {
     pub(crate) fn set_readiness(&mut self, readiness: Readiness) {
         if self.catalog.readiness != readiness {
             Arc::make_mut(&mut self.catalog).readiness = readiness;
+        }
+    }
+
+    pub(crate) fn set_locality(&mut self, locality: Arc<Locality>) {
+        if self.catalog.locality != locality {
+            Arc::make_mut(&mut self.catalog).locality = locality;
         }
     }
 

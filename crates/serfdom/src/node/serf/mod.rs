@@ -336,6 +336,15 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         Some(Condition::of(condition, &Dates::now()))
     }
 
+    /// The other [sites](serfdom_proto::serf::Config::site) that this node cannot reach, sorted. Their members are
+    /// [unreachable](Condition::is_unreachable). A node without a site has none.
+    ///
+    /// # Panics
+    /// If a [callback](Serf#callbacks) of this node calls it.
+    pub fn lost_sites(&self) -> Vec<String> {
+        self.read(Node::lost_sites)
+    }
+
     /// The members that failed while this node was cut off, as they were before, sorted by name.
     ///
     /// A node is cut off if it loses one of several peers and no peer answers it meanwhile. [`Serf::members`]
