@@ -2,15 +2,18 @@
 
 mod deprecated;
 mod plot;
+mod sites;
 
 use std::fs::File;
 use std::io::Write;
 
+use serfdom::ConfigError;
 use serfdom_agent::config::{Profile, Sources, cluster_config};
 use serfdom_sim::measure::{Forecast, Measured, Spread, push_pull_interval};
 use serfdom_sim::parallel::{default_jobs, par_map};
 use serfdom_sim::{Latency, Link};
 
+use self::sites::{Outage, Sites};
 use super::agent::CONFIG_FLAGS;
 use super::*;
 use crate::table::for_people;
@@ -27,6 +30,8 @@ pub(crate) const COMMAND: Command = Command {
         Each run simulates a cluster in which all nodes know each other: first at rest, then with an event of 32 \
         bytes, then with the power loss of one node. The same seed and flags give the same results and the same \
         digest.\n\
+        With -sites, each node has the setting site. Each run then also cuts the link to the last site of a second \
+        cluster, and connects it again when all nodes have detected the cut.\n\
         Memory use grows with the square of the number of nodes. For each concurrent run, the command estimates \
         0.15 GB for 1000, 3 GB for 5000, and 11 GB for 10000. Ctrl-C ends the command immediately.",
     #[rustfmt::skip]
@@ -43,6 +48,13 @@ pub(crate) const COMMAND: Command = Command {
         Flag::duration("jitter")
             .help("Add a random delay of up to this time to each packet. Default: 200us; 20ms with the profile wan, \
                 20us with local."),
+        Flag::text("sites", "SIZES")
+            .help("Simulate sites with these numbers of nodes, such as 36,4, instead of -nodes. Then -latency and \
+                -loss apply within a site."),
+        Flag::duration("site-latency").or("40ms")
+            .help("Delay each packet between sites by at least this time, which is half of the round trip."),
+        Flag::text("site-loss", "SHARE")
+            .help("Drop this share of the packets between sites; at most 0.9. Default: that of -loss."),
         Flag::duration("rest").or("1m").help("Observe each cluster at rest for this time, 1s to 24h."),
         Flag::integer("runs")
             .help("Simulate this many clusters, up to 1000. Default: as many as have 10000 nodes together, 1 to 20."),
@@ -87,6 +99,10 @@ pub(crate) const COMMAND: Command = Command {
         failed_probes: unanswered probes, each of which starts a suspicion. false_failure_reports: how often a node \
         reported a live member as failed. members_reported_failed: the number of these members. All three are sums \
         over all runs.\n\
+        With -sites, the document has the object sites, with sizes, latency_seconds, loss, cut and recovery. cut: \
+        seconds until the nodes have taken all members behind the cut out of service, in the form of crash. recovery: \
+        seconds from the return of the link until they have them all in service again. With sites, each time limit is \
+        10 minutes.\n\
         The document also has these deprecated keys: least, most, probe_bytes_per_second, state_bytes_per_second, \
         state_exchange_bytes, state_exchange_interval_seconds, told_failed and members_told_failed.",
     failure: "The configuration or a flag is invalid, there is too little memory, or the plot cannot be written.",
@@ -97,6 +113,10 @@ pub(crate) const COMMAND: Command = Command {
             "Test a configuration before deploying it.",
         ),
         (
+            "serf simulate -sites=36,4 -site-latency=75ms -site-loss=30%",
+            "Predict the behaviour of two sites with a bad link.",
+        ),
+        (
             "serf simulate -rest=1h -format=json | jq .rest.false_failure_reports",
             "Print the number of false failure reports within an hour.",
         ),
@@ -104,6 +124,9 @@ pub(crate) const COMMAND: Command = Command {
     run,
     ..Command::PLAIN
 };
+
+/// The largest cluster that the command simulates.
+const NODES_MAX: usize = 20_000;
 
 /// Memory use in bytes above which a note is printed.
 const MEMORY_NOTE_MIN: u64 = 1 << 28;
@@ -142,19 +165,21 @@ fn run(flags: &Flags, out: &mut Output) -> Result {
     let plot_file = if path.is_empty() { None } else { Some(File::create(&path).map_err(write_error)?) };
 
     let runs = simulation.run()?;
+    let outages = simulation.run_outages()?;
     if let Some(mut file) = plot_file {
         file.write_all(plot::svg(&simulation.heading(), &runs).as_bytes()).map_err(write_error)?;
     }
 
-    let mut document = simulation.document(&runs);
+    let mut document = simulation.document(&runs, &outages);
     deprecated::add_keys(&mut document);
-    out.report(simulation.text(&runs, out.colours), &document);
+    out.report(simulation.text(&runs, &outages, out.colours), &document);
     Ok(())
 }
 
 /// The simulation to run, and the settings that the output names.
 struct Simulation {
     forecast: Forecast,
+    sites: Option<Sites>,
     /// The seed of the first run. Each further run uses the next number.
     seed: u64,
     runs: usize,
@@ -171,13 +196,18 @@ impl Simulation {
             let remedy = "set the number of nodes with -nodes";
             return Err(Failure::Usage(format!("Unexpected argument '{word}': {remedy}.")));
         }
-        let nodes = integer_in(flags, "nodes", 2, 20_000)?;
+        let loss = share(flags, "loss")?;
+        let sites = parse_sites(flags, loss)?;
+        let (nodes, nodes_flag) = match &sites {
+            Some(sites) => (sites.sizes.iter().sum::<usize>(), "sites"),
+            None => (integer_in(flags, "nodes", 2, NODES_MAX)?, "nodes"),
+        };
         let count = |name, most, default| match flags.integer(name) {
             0 => Ok(default),
             _ => integer_in(flags, name, 1, most),
         };
         let runs = count("runs", 1000, (10_000 / nodes).clamp(1, 20))?;
-        let (loss, rest) = (share(&flags.text("loss"))?, duration_in(flags, "rest", "1s", "24h")?);
+        let rest = duration_in(flags, "rest", "1s", "24h")?;
         let files = flags.list(&["config-file", "config-dir"]).into_iter().map(Into::into).collect();
         let profile = flags.given("profile").map(|profile| ("profile", "profile", profile));
         let sources = Sources { files, flags: profile.into_iter().collect(), ..Sources::default() };
@@ -186,7 +216,8 @@ impl Simulation {
         let most = config.serf.gossip.limits.max_members;
         if nodes > most {
             let reason = format!("The configuration allows {most} members ('gossip.max_members')");
-            return Err(format!("Invalid -nodes: {nodes}. {reason}.").into());
+            let given = if sites.is_some() { flags.text("sites") } else { nodes.to_string() };
+            return Err(format!("Invalid -{nodes_flag}: {given}. {reason}.").into());
         }
         let (latency, jitter) = match profile {
             Profile::Wan => (40_000, 20_000),
@@ -204,29 +235,50 @@ impl Simulation {
         let event_delay = [config.quiescent_period.min(config.coalesce_period), config.coalesce_period];
         let forecast = Forecast { node: config.serf, nodes, link, rest };
         let seed = flags.integer("seed").cast_unsigned();
-        Ok(Self { forecast, seed, runs, jobs, profile, event_delay, latency })
+        Ok(Self { forecast, sites, seed, runs, jobs, profile, event_delay, latency })
     }
 
     fn run(&self) -> Result<Vec<Measured>> {
-        let runs = par_map(self.jobs, self.runs, |i| self.forecast.run(self.seed.wrapping_add(i as u64)));
+        match &self.sites {
+            Some(sites) => self.for_each_seed(|seed| sites.measure(&self.forecast, seed)),
+            None => self.for_each_seed(|seed| self.forecast.run(seed)),
+        }
+    }
+
+    /// One outage for each run. Empty without sites.
+    fn run_outages(&self) -> Result<Vec<Outage>> {
+        match &self.sites {
+            Some(sites) => self.for_each_seed(|seed| sites.outage(&self.forecast, seed)),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    fn for_each_seed<T: Send>(&self, work: impl Fn(u64) -> Result<T, ConfigError> + Sync) -> Result<Vec<T>> {
+        let runs = par_map(self.jobs, self.runs, |i| work(self.seed.wrapping_add(i as u64)));
         runs.into_iter().collect::<Result<_, _>>().map_err(failed("Error"))
     }
 
     fn heading(&self) -> String {
         let Self { forecast: Forecast { nodes, link, .. }, profile, latency, .. } = self;
-        let [least, most] = [*latency, *latency + link.jitter].map(|time| seconds(time.as_secs_f64()));
-        let latency = if link.jitter.is_zero() { least } else { format!("{least} to {most}") };
-        let loss = if link.loss == 0.0 { "none".into() } else { format!("{} %", rounded(link.loss * 100.0)) };
-        format!("{nodes} nodes, profile {profile}, packets take {latency}, {loss} lost")
+        format!("{nodes} nodes, profile {profile}, {}", link_text(*latency, link.jitter, link.loss))
     }
 
-    fn text(&self, runs: &[Measured], colours: bool) -> String {
+    /// The line about the sites, with its line break. Empty without sites.
+    fn sites_line(&self) -> String {
+        let Some(sites) = &self.sites else { return String::new() };
+        let sizes: Vec<_> = sites.sizes.iter().map(ToString::to_string).collect();
+        let link = link_text(sites.latency, self.forecast.link.jitter, sites.loss);
+        format!("Sites of {} nodes; between them, {link}\n", sizes.join(" + "))
+    }
+
+    fn text(&self, runs: &[Measured], outages: &[Outage], colours: bool) -> String {
         let Self { forecast: Forecast { node, nodes, rest, .. }, seed, .. } = self;
         let seeds = match self.runs {
             1 => format!("1 run, seed {seed}"),
             runs => format!("{runs} runs, seeds from {seed}"),
         };
-        let mut text = format!("{}; {seeds}\n\n{}\n\n", self.heading(), times_table(runs, colours));
+        let table = times_table(runs, outages, colours);
+        let mut text = format!("{}; {seeds}\n{}\n{table}\n\n", self.heading(), self.sites_line());
         let (datagrams, size) = (mean(runs, |it| it.rest.datagrams), bytes(mean(runs, |it| it.rest.bytes)));
         text += &format!("At rest each node sends {datagrams:.1} datagrams with {size} per second.\n");
         let interval = push_pull_interval(node, *nodes);
@@ -250,9 +302,9 @@ impl Simulation {
         format!("{text}Digest: {}", digest(runs))
     }
 
-    fn document(&self, runs: &[Measured]) -> Value {
+    fn document(&self, runs: &[Measured], outages: &[Outage]) -> Value {
         let Forecast { node, nodes, link, rest } = &self.forecast;
-        json!({
+        let mut document = json!({
             "nodes": nodes,
             "profile": self.profile.to_string(),
             "loss": link.loss,
@@ -273,13 +325,59 @@ impl Simulation {
                 "members_reported_failed": sum(runs, |run| run.rest.reported_members as u64),
             },
             "digest": digest(runs),
-        })
+        });
+
+        if let Some(sites) = &self.sites {
+            document["sites"] = json!({
+                "sizes": sites.sizes,
+                "latency_seconds": sites.latency.as_secs_f64(),
+                "loss": sites.loss,
+                "cut": times_document(times(outages, |outage| &outage.cut)),
+                "recovery": times_document(times(outages, |outage| &outage.recovery)),
+            });
+        }
+        document
     }
+}
+
+/// Reads -sites and the flags of the links between them. `loss` is the share of -loss.
+fn parse_sites(flags: &Flags, loss: f64) -> Result<Option<Sites>> {
+    let Some(text) = flags.given_text("sites") else {
+        return match ["site-latency", "site-loss"].into_iter().find(|name| flags.given(name).is_some()) {
+            Some(name) => Err(Failure::Usage(format!("-{name} needs -sites, such as -sites=36,4."))),
+            None => Ok(None),
+        };
+    };
+    if flags.given("nodes").is_some() {
+        return Err(Failure::Usage("-sites sets the number of nodes: omit -nodes.".to_owned()));
+    }
+
+    let sizes: Option<Vec<usize>> = text.split(',').map(|size| size.trim().parse().ok()).collect();
+    let sizes = sizes.unwrap_or_default();
+    if sizes.len() < 2 || sizes.contains(&0) {
+        let form = "two or more numbers of nodes above 0, such as 36,4";
+        return Err(format!("Invalid -sites: {text}. It must be {form}.").into());
+    }
+    if sizes.iter().copied().fold(0, usize::saturating_add) > NODES_MAX {
+        return Err(format!("Invalid -sites: {text}. The sum must be at most {NODES_MAX}.").into());
+    }
+
+    let latency = duration_in(flags, "site-latency", "0s", "10s")?;
+    let loss = if flags.given("site-loss").is_some() { share(flags, "site-loss")? } else { loss };
+    Ok(Some(Sites { sizes, latency, loss }))
+}
+
+/// Describes a link, such as `packets take 40 ms to 60 ms, 5 % lost`.
+fn link_text(latency: Duration, jitter: Duration, loss: f64) -> String {
+    let [least, most] = [latency, latency + jitter].map(|time| seconds(time.as_secs_f64()));
+    let latency = if jitter.is_zero() { least } else { format!("{least} to {most}") };
+    let loss = if loss == 0.0 { "none".into() } else { format!("{} %", rounded(loss * 100.0)) };
+    format!("packets take {latency}, {loss} lost")
 }
 
 /// Mean, minimum and maximum time in seconds until the first, half, 99 % and all members learned of a change.
 /// `None` if a run timed out.
-fn times(runs: &[Measured], spread: fn(&Measured) -> &Spread) -> [Option<[f64; 3]>; 4] {
+fn times<T>(runs: &[T], spread: fn(&T) -> &Spread) -> [Option<[f64; 3]>; 4] {
     [0.0, 0.5, 0.99, 1.0].map(|share| {
         let times: Vec<f64> = runs.iter().map(|run| spread(run).until(share)).collect::<Option<_>>()?;
         let mean = times.iter().sum::<f64>() / times.len() as f64;
@@ -288,10 +386,18 @@ fn times(runs: &[Measured], spread: fn(&Measured) -> &Spread) -> [Option<[f64; 3
     })
 }
 
-fn times_table(runs: &[Measured], colours: bool) -> String {
-    let (event, crash) = (times(runs, |run| &run.event), times(runs, |run| &run.crash));
+fn times_table(runs: &[Measured], outages: &[Outage], colours: bool) -> String {
+    let mut changes = vec![
+        ("Event received by", times(runs, |run| &run.event)),
+        ("Failure detected by", times(runs, |run| &run.crash)),
+    ];
+    if !outages.is_empty() {
+        changes.push(("Cut link detected by", times(outages, |outage| &outage.cut)));
+        changes.push(("Returned link detected by", times(outages, |outage| &outage.recovery)));
+    }
+
     let mut rows = Vec::new();
-    for (what, times) in [("Event received by", event), ("Failure detected by", crash)] {
+    for (what, times) in changes {
         for (members, times) in ["the first", "half", "99 %", "all"].into_iter().zip(times) {
             let cells = times.map_or_else(|| vec!["timed out".into()], |times| times.map(seconds).into());
             rows.push([format!("{what} {members}")].into_iter().chain(cells).map(Cell::from).collect());
@@ -323,11 +429,13 @@ fn integer_in(flags: &Flags, name: &str, least: usize, most: usize) -> Result<us
     value.ok_or_else(|| format!("Invalid -{name}: {given}. It must be {least} to {most}.").into())
 }
 
-/// Parses a share from 0 to 0.9, such as `0.1` or `10%`.
-fn share(text: &str) -> Result<f64, String> {
+/// Parses the share in a flag, from 0 to 0.9, such as `0.1` or `10%`.
+fn share(flags: &Flags, name: &str) -> Result<f64, String> {
+    let given = flags.text(name);
+    let text = given.as_str();
     let (number, scale) = text.strip_suffix('%').map_or((text, 1.0), |percent| (percent.trim(), 100.0));
     let share = number.parse().ok().map(|it: f64| it / scale).filter(|share| (0.0..=0.9).contains(share));
-    share.ok_or_else(|| format!("Invalid -loss: {text}. It must be a share such as 0.1 or 10%, up to 0.9."))
+    share.ok_or_else(|| format!("Invalid -{name}: {text}. It must be a share such as 0.1 or 10%, up to 0.9."))
 }
 
 fn duration_in(flags: &Flags, name: &str, least: &str, most: &str) -> Result<Duration> {
@@ -399,9 +507,25 @@ mod tests {
                 "-profile=lann",
                 "Error: Unknown profile: lann\n    (-profile: valid profiles are lan, wan, local and fast)",
             ),
+            ("-site-latency=75ms", "-site-latency needs -sites, such as -sites=36,4."),
+            ("-site-loss=0.1", "-site-loss needs -sites, such as -sites=36,4."),
+            ("-sites=3,4 -nodes=7", "-sites sets the number of nodes: omit -nodes."),
+            ("-sites=20000,1", "Invalid -sites: 20000,1. The sum must be at most 20000."),
+            ("-sites=3,4 -site-latency=11s", "Invalid -site-latency: 11s. It must be 0s to 10s."),
+            (
+                "-sites=3,4 -site-loss=1",
+                "Invalid -site-loss: 1. It must be a share such as 0.1 or 10%, up to 0.9.",
+            ),
             ("5000", "Unexpected argument '5000': set the number of nodes with -nodes."),
         ] {
             assert_eq!(error_text(line), text);
+        }
+        for sizes in ["", "36", "36,", "36,0", "36,-4", "ams,fra"] {
+            let form = "two or more numbers of nodes above 0, such as 36,4";
+            assert_eq!(
+                error_text(&format!("-sites={sizes}")),
+                format!("Invalid -sites: {sizes}. It must be {form}.")
+            );
         }
         assert!(error_text("-config-file=missing/file").contains("missing/file"));
     }
@@ -456,7 +580,7 @@ mod tests {
             },
             "digest": "00000000000000ff"
         });
-        assert_eq!(simulation.document(&[run(9, 0), run(10, 255)]), expected);
+        assert_eq!(simulation.document(&[run(9, 0), run(10, 255)], &[]), expected);
     }
 
     #[test]
@@ -467,16 +591,55 @@ mod tests {
         }
 
         let simulation = parse_line("-nodes=8 -runs=1 -rest=5s -seed=2").expect("valid flags");
-        let document = simulation.document(&simulation.run().expect("valid settings"));
+        let document = simulation.document(&simulation.run().expect("valid settings"), &[]);
         assert_eq!(without_values(&document), without_values(&testing::example(&COMMAND)));
     }
 
     #[test]
     fn text_has_all_results() {
         let simulation = parse_line("-nodes=8 -runs=1 -rest=5s -seed=2").expect("valid flags");
-        let text = simulation.text(&simulation.run().expect("valid settings"), false);
+        let text = simulation.text(&simulation.run().expect("valid settings"), &[], false);
         assert!(text.is_ascii() && text.lines().all(|line| line.len() <= 100), "{text}");
         for part in ["8 nodes, profile lan", "1 run, seed 2", "Failure detected by all", "Digest: "] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+    }
+
+    #[test]
+    fn flags_select_the_sites_and_their_link() {
+        let default = parse_line("-sites=12,12,6 -loss=1% -jitter=0s").expect("valid flags");
+        assert_eq!(default.forecast.nodes, 30);
+        assert_eq!(
+            default.sites_line(),
+            "Sites of 12 + 12 + 6 nodes; between them, packets take 40 ms, 1 % lost\n"
+        );
+
+        let lossy =
+            parse_line("-sites=36,4 -site-latency=75ms -site-loss=70% -jitter=0s").expect("valid flags");
+        assert_eq!(lossy.heading(), "40 nodes, profile lan, packets take 0.3 ms, none lost");
+        assert_eq!(
+            lossy.sites_line(),
+            "Sites of 36 + 4 nodes; between them, packets take 75 ms, 70 % lost\n"
+        );
+    }
+
+    #[test]
+    fn sites_delay_an_event_and_detect_a_cut_link() {
+        let simulation = parse_line("-sites=12,4 -site-latency=75ms -runs=2 -rest=5s").expect("valid flags");
+        let runs = simulation.run().expect("valid settings");
+        let outages = simulation.run_outages().expect("valid settings");
+
+        // These times are simulated, so they do not depend on the machine.
+        let document = simulation.document(&runs, &outages);
+        let time = |pointer: &str| document.pointer(pointer).and_then(Value::as_f64).expect(pointer);
+        assert_eq!(document["sites"]["sizes"], json!([12, 4]));
+        assert!(time("/event/first/min") < 0.075 && time("/event/all/min") >= 0.075, "{document}");
+        assert!(time("/sites/cut/first/min") > 0.15 && time("/sites/cut/all/max") < 5.0, "{document}");
+        assert!(time("/sites/recovery/first/min") >= 0.075, "{document}");
+        assert!(time("/sites/recovery/all/max") < 60.0, "{document}");
+
+        let text = simulation.text(&runs, &outages, false);
+        for part in ["Sites of 12 + 4 nodes", "Cut link detected by all", "Returned link detected by all"] {
             assert!(text.contains(part), "{part}: {text}");
         }
     }
