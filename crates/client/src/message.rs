@@ -95,7 +95,7 @@ records! {
     DoctorResponse {
         examined: u64 = "Examined", "Number of peers that were probed.";
         findings: Vec<Finding> = "Findings", "The faults. Empty if all is well.";
-        skipped: u64 = "Skipped", "Number of peers that were not probed, because there are too many.";
+        skipped: u64 = "Skipped", "Number of peers that were not probed, because there are too many or their site is lost.";
     }
 
     /// A fault that `doctor` has found.
@@ -127,7 +127,7 @@ records! {
         current: Option<MemberState> = "Current", "The state of the requested member, if it is in the member list.";
     }
 
-    /// A change of a member, of one of its services, checks or drains, or a stall of the agent.
+    /// A change of a member, of one of its services, checks or drains, a change of a site, or a stall of the agent.
     #[non_exhaustive]
     HistoryEntry {
         time: Text = "Time", "When the agent saw the change: RFC 3339, in its time zone.";
@@ -138,6 +138,8 @@ records! {
         service: Option<Text> = "Service", "The name of the service that has changed.";
         service_id: Option<Text> = "ServiceID", "The ID of that service on its member.";
         check: Option<Text> = "Check", "The name of the check that has changed.";
+        site: Option<Text> = "Site", "The site that is lost or has returned. `node` is then the agent's own.";
+        members: Option<u64> = "Members", "The number of members that the loss of that site has made unreachable.";
         seconds: Option<f64> = "Seconds", "The duration of a stall.";
         reason: Text = "Reason", "The reason as a phrase for operators. May be empty.";
     }

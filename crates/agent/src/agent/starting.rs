@@ -295,6 +295,7 @@ fn metrics_observer(telemetry: Telemetry, history: History) -> MetricsObserver {
     MetricsObserver::new(move |snapshot| {
         telemetry.observe(snapshot);
         history.record_stalled_time(snapshot.stats.driver.stalled_time);
+        history.record_sites();
     })
 }
 

@@ -17,21 +17,22 @@ pub struct HistoryDocument {
     current: Option<StateDocument>,
 }
 
-/// One change of a member.
+/// One change of a member or of a site.
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
 #[schema(as = HistoryEntry)]
 struct EntryDocument {
     /// When the agent saw the change, in its time zone.
     #[schema(format = DateTime)]
     time: String,
-    /// Name of the member. A name of more than 256 bytes is shortened.
+    /// Name of the member, or of the agent's node for a site. A name of more than 256 bytes is shortened.
     node: String,
     /// `joined`, `restarted`, `unreachable`, `reachable`, `flapping`, `failed`, `left`, `forced-out`, `removed`,
     /// `excluded`, `check-failing`, `check-passing`, `drained`, `undrained` or `stalled`. For a service: `service-registered`,
-    /// `service-deregistered`, `service-failing`, `service-passing`, `service-drained` or `service-undrained`.
+    /// `service-deregistered`, `service-failing`, `service-passing`, `service-drained` or `service-undrained`. For a
+    /// site: `site-lost` or `site-returned`.
     change: String,
     /// For a change of the member's state: `joined`, `answered`, `flapping`, `silent`, `refused`, `reported`, `left`,
-    /// `forced` or `expired`.
+    /// `forced`, `expired` or `site`.
     #[serde(skip_serializing_if = "Option::is_none")]
     cause: Option<String>,
     /// The node that has declared the member unreachable or failed, if it is known.
@@ -46,6 +47,12 @@ struct EntryDocument {
     /// Name of the check that has changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     check: Option<String>,
+    /// Name of the site that is lost or has returned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    site: Option<String>,
+    /// Number of members that the loss of that site has made unreachable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    members: Option<u64>,
     /// Duration of a stall.
     #[serde(skip_serializing_if = "Option::is_none")]
     seconds: Option<f64>,
@@ -100,6 +107,8 @@ impl EntryDocument {
             service: entry.service.as_ref().map(Text::to_string),
             service_id: entry.service_id.as_ref().map(Text::to_string),
             check: entry.check.as_ref().map(Text::to_string),
+            site: entry.site.as_ref().map(Text::to_string),
+            members: entry.members,
             seconds: entry.seconds,
             reason: entry.reason.to_string(),
         }

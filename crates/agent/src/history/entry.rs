@@ -42,16 +42,19 @@ pub(super) struct Entry {
     pub(super) local_error: Option<String>,
     /// The duration of a stall.
     pub(super) duration: Option<Duration>,
+    /// The number of members that the loss of a site has made unreachable.
+    pub(super) members: Option<u64>,
     /// Whether the writer of the file has received the entry as it is now.
     pub(super) is_written: bool,
 }
 
-/// What has changed: a member, one of its services, or a check of either. All names are [`shortened`].
+/// What has changed: a member, one of its services, a check of either, or a site. All names are [`shortened`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Subject {
     pub(super) node: Name,
     pub(super) service_id: Option<Name>,
     pub(super) check: Option<Name>,
+    pub(super) site: Option<Name>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -78,6 +81,8 @@ pub(super) enum Change {
     ServicePassing,
     ServiceDrained,
     ServiceUndrained,
+    SiteLost,
+    SiteReturned,
 }
 
 /// The entries that share a limit. An entry replaces only those of its own topic.
@@ -98,6 +103,10 @@ pub(super) enum Topic {
     Service,
     ServiceCheck,
     ServiceDrain,
+    /// The losses and returns of sites.
+    Site,
+    /// The changes of reachability that a member shares with its whole site.
+    SiteMember,
 }
 
 /// The parts of a [`serfdom::Transition`], which tests cannot create.
@@ -217,13 +226,20 @@ impl<'a> MemberChange<'a> {
     }
 }
 
+impl Subject {
+    /// The member itself.
+    pub(super) fn of(node: &Name) -> Self {
+        Self { node: shortened(node), service_id: None, check: None, site: None }
+    }
+}
+
 impl Entry {
     /// An entry of this moment, without details.
     pub(super) fn new(node: &Name, change: Change, topic: Topic) -> Self {
         Self {
             position: 0,
             time: SystemTime::now(),
-            subject: Subject { node: shortened(node), service_id: None, check: None },
+            subject: Subject::of(node),
             change,
             topic,
             cause: None,
@@ -233,6 +249,7 @@ impl Entry {
             error: None,
             local_error: None,
             duration: None,
+            members: None,
             is_written: false,
         }
     }
@@ -332,6 +349,8 @@ impl Change {
             Self::ServicePassing => "service-passing",
             Self::ServiceDrained => "service-drained",
             Self::ServiceUndrained => "service-undrained",
+            Self::SiteLost => "site-lost",
+            Self::SiteReturned => "site-returned",
         }
     }
 }

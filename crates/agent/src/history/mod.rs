@@ -1,4 +1,4 @@
-//! The latest changes of members, services, checks and drains, and the stalls of this node, for `serf history`.
+//! The latest changes of members, sites, services, checks and drains, and the stalls of this node, for `serf history`.
 //!
 //! The node's observers add the entries of members. One task adds those of services; it wakes only when the state of a
 //! member changes. Each topic has a queue of its own: the joins of a large cluster do not replace a failure.
@@ -11,6 +11,7 @@ mod file;
 mod queue;
 mod records;
 mod restored;
+mod sites;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -37,6 +38,7 @@ use self::file::HistoryFile;
 use self::queue::Queues;
 use self::records::{entry_record, state_record};
 use self::restored::Restored;
+use self::sites::Sites;
 pub(crate) use self::stored::Handover;
 use self::writer::Writer;
 use crate::model::service::announcement::Announcement;
@@ -70,6 +72,7 @@ struct State {
     /// Notifies the writer of new and completed entries.
     changes: watch::Sender<()>,
     restored: Restored,
+    sites: Sites,
     /// The members that a key rotation is about to remove.
     excluded: BTreeSet<Name>,
     /// The latest error of each check of this node, by name.
@@ -115,6 +118,7 @@ impl History {
 
         let mut state = State::new(local, earlier.dropped());
         state.restored = Restored::of(&entries, &state.local);
+        state.sites = Sites::of(&entries);
         for entry in entries {
             state.position += 1;
             state.queues.push(Entry { position: state.position, ..entry });
@@ -138,7 +142,10 @@ impl History {
         let is_local = change.member.name == state.local;
         let is_excluded = state.excluded.contains(&change.member.name);
 
-        for mut entry in state.restored.new_entries(change) {
+        let mut entries = state.restored.new_entries(change);
+        state.sites.follow(change, &mut entries);
+
+        for mut entry in entries {
             if is_local {
                 state.add_local_details(&mut entry);
             } else if entry.change.ends_services() {
@@ -270,6 +277,18 @@ impl History {
         state.push(entry);
     }
 
+    /// Records the sites that are lost or have returned. Must be called after each iteration of the node's driver, which
+    /// reports all members of a site in one iteration.
+    pub(crate) fn record_sites(&self) {
+        let mut guard = self.state();
+        let state = &mut *guard;
+
+        let entries = state.sites.take_entries(&state.local);
+        for entry in entries {
+            state.push(entry);
+        }
+    }
+
     /// Keeps the error of an attempt, for the entry that follows if the check becomes failing.
     pub(crate) fn set_check_error(&self, check: &str, error: &str) {
         self.state().check_errors.insert(check.into(), shortened_error(error));
@@ -316,10 +335,13 @@ impl History {
         }
     }
 
-    /// The entries of one member or of all, the oldest first.
+    /// The entries of one member or of all, the oldest first. Among all, the entry of a site replaces those of its members.
     fn entries(&self, node: Option<&Name>) -> Vec<Entry> {
         let node = node.map(shortened);
-        let is_wanted = |entry: &&Entry| node.as_ref().is_none_or(|node| entry.subject.node == *node);
+        let is_wanted = |entry: &&Entry| match &node {
+            Some(node) => entry.subject.node == *node,
+            None => entry.topic != Topic::SiteMember,
+        };
 
         let mut entries: Vec<Entry> = self.state().queues.entries().filter(is_wanted).cloned().collect();
         entries.sort_by_key(|entry| entry.position);
@@ -344,6 +366,7 @@ impl State {
             position: 0,
             changes: watch::Sender::new(()),
             restored: Restored::default(),
+            sites: Sites::default(),
             excluded: BTreeSet::new(),
             check_errors: BTreeMap::new(),
             announced: BTreeMap::new(),
@@ -381,7 +404,7 @@ impl State {
     fn complete_earlier_entries(&mut self, node: &Name, announcement: &Announcement) {
         for check in announcement.node_checks.iter().filter(|check| check.is_failing) {
             let check = Some(check.name.as_str().into());
-            let subject = Subject { node: shortened(node), service_id: None, check };
+            let subject = Subject { check, ..Subject::of(node) };
             if let Some(entry) = self.queues.latest_mut(Topic::Check, &subject) {
                 complete(entry, announcement);
                 if !entry.is_written {
@@ -393,7 +416,7 @@ impl State {
 
     /// Adds the reason to the entry of a drain that has just begun. A later reason gets an entry of its own.
     fn record_drain_reason(&mut self, node: &Name, announcement: &Announcement) {
-        let subject = Subject { node: shortened(node), service_id: None, check: None };
+        let subject = Subject::of(node);
         let Some(latest) = self.queues.latest_mut(Topic::Drain, &subject) else { return };
 
         // The reason of a drain that ends can disappear before its tag.

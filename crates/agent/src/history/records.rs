@@ -21,6 +21,8 @@ pub(super) fn entry_record(entry: &Entry, errors: CheckErrors) -> HistoryEntry {
     record.service = entry.service.as_ref().map(name_text);
     record.service_id = entry.subject.service_id.as_ref().map(name_text);
     record.check = entry.subject.check.as_ref().map(name_text);
+    record.site = entry.subject.site.as_ref().map(name_text);
+    record.members = entry.members;
     record.seconds = entry.duration.map(|duration| duration.as_millis() as f64 / 1000.0);
 
     let error = match errors {

@@ -52,6 +52,8 @@ pub(super) struct StoredEntry {
     #[serde(skip_serializing_if = "Option::is_none")]
     check: Option<StoredName>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    site: Option<StoredName>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     cause: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reporter: Option<StoredName>,
@@ -63,6 +65,8 @@ pub(super) struct StoredEntry {
     local_error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     duration_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    members: Option<u64>,
 }
 
 impl StoredEntry {
@@ -76,12 +80,14 @@ impl StoredEntry {
             service: entry.service.as_ref().map(StoredName::of),
             service_id: entry.subject.service_id.as_ref().map(StoredName::of),
             check: entry.subject.check.as_ref().map(StoredName::of),
+            site: entry.subject.site.as_ref().map(StoredName::of),
             cause: entry.cause.as_deref().map(str::to_owned),
             reporter: entry.reporter.as_ref().map(StoredName::of),
             reason: entry.reason.to_string(),
             error: entry.error.clone(),
             local_error: entry.local_error.clone(),
             duration_ms: entry.duration.map(|duration| duration.as_millis() as u64),
+            members: entry.members,
         }
     }
 
@@ -95,6 +101,7 @@ impl StoredEntry {
             node: self.node?.into_name(),
             service_id: self.service_id.map(StoredName::into_name),
             check: self.check.map(StoredName::into_name),
+            site: self.site.map(StoredName::into_name),
         };
 
         Some(Entry {
@@ -110,6 +117,7 @@ impl StoredEntry {
             error: self.error.as_deref().map(shortened_reason),
             local_error: self.local_error.as_deref().map(shortened_reason),
             duration: self.duration_ms.map(Duration::from_millis),
+            members: self.members,
             is_written: false,
         })
     }

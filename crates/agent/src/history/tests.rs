@@ -13,8 +13,8 @@ use crate::support::files::testing::Directory;
 fn record(history: &History, kind: TransitionKind, previous: Option<&str>, now: &str, cause: Cause) {
     let parse = |line: &str| member(&line.replacen(' ', " 10.0.0.1 ", 1));
     let member = parse(now);
-    let is_unreachable =
-        member.status == Status::Alive && (cause == Cause::Flapping || cause.reporter().is_some());
+    let is_outage = matches!(cause, Cause::Flapping | Cause::Site { .. }) || cause.reporter().is_some();
+    let is_unreachable = member.status == Status::Alive && is_outage;
 
     let previous = previous.map(parse);
     let change =
@@ -186,7 +186,7 @@ fn long_texts_are_shortened_and_names_stay_distinct() {
     for node in [one, other] {
         let entries = history.entries(Some(&node.into()));
         let [entry] = &entries[..] else { panic!("{} entries", entries.len()) };
-        assert!(format!("{entry:?}").len() < 1200, "{entry:?}");
+        assert!(format!("{entry:?}").len() < 1250, "{entry:?}");
         assert_eq!(history.entries(Some(&entry.subject.node)).len(), 1, "the short name selects it too");
     }
 }
@@ -430,6 +430,93 @@ fn handover_of_another_version_still_means_a_restart() {
         let history = History::open("a".into(), None, Some(serde_json::from_value(handover).expect("valid")));
         assert_eq!(lines(&history, "a"), ["restarted: this agent, without a leave"]);
     }
+}
+
+/// Reports a change of these members of the site `fra`, in one iteration of the driver.
+fn change_site(history: &History, names: &[&str], cause: &Cause) {
+    for name in names {
+        change(history, &format!("{name} alive site=fra"), cause.clone());
+    }
+    history.record_sites();
+}
+
+fn site_lost() -> Cause {
+    Cause::Site { site: "fra".into() }
+}
+
+/// The node and the change of each entry in the history of all members.
+fn all_lines(history: &History) -> Vec<String> {
+    let line = |entry: &Entry| format!("{} {}", entry.subject.node, entry.change.as_str());
+    history.entries(None).iter().map(line).collect()
+}
+
+#[test]
+fn lost_site_has_two_entries_and_each_member_keeps_its_own() {
+    let history = &History::new("a".into());
+    change_site(history, &["b", "c", "d"], &site_lost());
+    change_site(history, &["b", "c", "d"], &Cause::Answered);
+
+    assert_eq!(all_lines(history), ["a site-lost", "a site-returned"]);
+    let of_site = [
+        "site-lost: site fra does not answer (3 members)",
+        "site-returned: site fra answers again (3 members)",
+    ];
+    assert_eq!(lines(history, "a"), of_site);
+    assert_eq!(lines(history, "b"), ["unreachable: site fra does not answer", "reachable: answered again"]);
+}
+
+#[test]
+fn member_with_an_outage_of_its_own_is_listed_beside_its_site() {
+    let history = &History::new("a".into());
+    change_site(history, &["b", "c"], &site_lost());
+    change_site(history, &["b"], &Cause::Answered);
+    change_site(history, &["c"], &silent());
+    change_site(history, &["c"], &Cause::Answered);
+
+    assert_eq!(all_lines(history), ["a site-lost", "a site-returned", "c unreachable", "c reachable"]);
+}
+
+#[test]
+fn site_whose_members_have_failed_returns_with_the_first_that_is_reachable() {
+    let history = &History::new("a".into());
+    change_site(history, &["b"], &site_lost());
+    change(history, "b failed site=fra", silent());
+    join(history, None, "other alive site=lon");
+    history.record_sites();
+
+    // A third site reports this member, while its own is still lost.
+    join(history, None, "c alive site=fra");
+    change_site(history, &["c"], &site_lost());
+    assert_eq!(all_lines(history), ["a site-lost", "b failed", "other joined", "c joined"]);
+
+    join(history, Some("b failed site=fra"), "b alive site=fra");
+    history.record_sites();
+    assert_eq!(all_lines(history)[4..], ["b joined", "a site-returned"]);
+}
+
+#[test]
+fn members_of_a_large_site_replace_no_other_outage() {
+    let history = &History::new("a".into());
+    change(history, "b alive", silent());
+    for n in 0..2 * ENTRIES_MAX {
+        change(history, &format!("n{n} alive site=fra"), site_lost());
+    }
+    history.record_sites();
+
+    assert_eq!(all_lines(history), ["b unreachable", "a site-lost"]);
+    assert_eq!(history.entries(None)[1].members, Some(2 * ENTRIES_MAX as u64));
+}
+
+#[test]
+fn site_that_returns_during_a_restart_has_one_entry() {
+    let before = &History::new("a".into());
+    change_site(before, &["b", "c"], &site_lost());
+
+    let after = &restarted(before);
+    change_site(after, &["b", "c"], &Cause::Joined);
+
+    assert_eq!(all_lines(after), ["a site-lost", "a restarted", "a site-returned"]);
+    assert_eq!(lines(after, "a")[2], "site-returned: site fra answers again (2 members)");
 }
 
 #[tokio::test]

@@ -12,8 +12,8 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "List the latest changes of members, with their reasons",
     usage: "[options] [NODE]",
     about: "List what the agent has seen, the oldest first: members that joined, became unreachable, \
-        failed or left, changes of their services, checks and drains, and the agent's own stalls. With NODE, list \
-        only the changes of this member, and its current state.\n\
+        failed or left, changes of their services, checks and drains, lost sites, and the agent's own stalls. \
+        With NODE, list only the changes of this member, and its current state.\n\
         The times have the agent's time zone, like its log. The agent keeps 1,000 entries of each topic, such as \
         failures or checks, and at most 50 of them for one member, service or check. With a data directory, \
         it keeps them across restarts.",
@@ -37,7 +37,8 @@ pub(crate) const COMMAND: Command = Command {
         `removed`, `excluded`, `check-failing`, `check-passing`, `drained`, `undrained` or `stalled`. A change of a service is \
         `service-registered`, `service-deregistered`, `service-failing`, `service-passing`, `service-drained` or \
         `service-undrained`, and has `service` and `service_id`. A change of a check has `check`, and a stall has \
-        `seconds`. `reason` is for people, and its words may change. For a failing check, it is the error.\n\
+        `seconds`. A change of a site is `site-lost` or `site-returned`, and has `site` and `members`. \
+        `reason` is for people, and its words may change. For a failing check, it is the error.\n\
         `dropped` counts the entries of all members that newer ones have replaced. `current` is present if NODE is in \
         the member list.",
     failure: "NODE is unknown, the agent keeps no history, or it was not reached.",
@@ -114,10 +115,10 @@ fn text(history: &HistoryResponse, is_of_one_member: bool, out: &Output) -> Vec<
 
 fn row(entry: &HistoryEntry) -> Vec<Cell> {
     let style = match entry.change.as_bytes() {
-        b"failed" | b"check-failing" | b"service-failing" => Style::Red,
+        b"failed" | b"check-failing" | b"service-failing" | b"site-lost" => Style::Red,
         b"unreachable" | b"flapping" | b"drained" | b"stalled" | b"service-drained" => Style::Yellow,
         b"joined" | b"restarted" | b"reachable" | b"check-passing" | b"undrained" => Style::Green,
-        b"service-registered" | b"service-passing" | b"service-undrained" => Style::Green,
+        b"service-registered" | b"service-passing" | b"service-undrained" | b"site-returned" => Style::Green,
         _ => Style::Plain,
     };
     let details = entry.service_id.iter().chain(&entry.check).chain([&entry.reason]);
