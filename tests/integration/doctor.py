@@ -223,9 +223,16 @@ def local_node_is_behind_nat(a, b):
 @case
 def large_packets_are_lost(a, b):
     cluster(a, b, encrypt_key=KEY)
-    b.firewall("ip length gt 1280 drop")
-    a.doctor("", "packet-size: b (10.0.0.2:7946): UDP packets of 1400 bytes do not reach it, but packets of 1200")
+    b.firewall("ip length gt 1250 drop")
+    a.doctor("", "packet-size: b (10.0.0.2:7946): UDP packets of 1232 bytes do not reach it, but packets of 1200")
     a.doctor(f"{a.configure(encrypt_key=KEY, gossip={'udp_buffer_size': 1200})} 10.0.0.2")
+
+
+@case
+def path_of_a_tunnel_is_no_fault(a, b):
+    cluster(a, b, encrypt_key=KEY)
+    b.firewall("ip length gt 1280 drop")
+    a.doctor("")
 
 
 @case

@@ -191,8 +191,16 @@ impl Core {
             disk_problems = spawn_blocking(move || data_dir::problems(&serf, &directory)).await.ok();
         }
 
+        let locality = self.catalog.locality();
+
         // Boxed, because each caller would otherwise reserve the memory for all probes.
-        Box::pin(doctor::examine(&doctor, &self.serf, &self.telemetry, address, disk_problems)).await
+        Box::pin(doctor::examine(&doctor, &self.serf, &self.telemetry, &locality, address, disk_problems))
+            .await
+    }
+
+    /// All metrics, as a page for Prometheus.
+    pub(crate) fn metrics_page(&self) -> String {
+        self.telemetry.page(self.serf.lost_sites().len())
     }
 
     // Members

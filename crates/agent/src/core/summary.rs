@@ -23,6 +23,10 @@ pub(crate) struct Summary {
     awaits: Option<&'static str>,
     /// Whether the agent reaches none of its peers. Service discovery then keeps the members that it lists as failed.
     cut_off: bool,
+    /// The setting `site` of the agent, or `null`.
+    site: Option<String>,
+    /// The other sites that the agent cannot reach, sorted.
+    lost_sites: Vec<String>,
     /// Changes with the member list. Compare it only for equality.
     members_revision: String,
     /// Changes with the shared values. Compare it only for equality, and not across a restart of the agent.
@@ -54,6 +58,8 @@ impl Core {
             encryption,
             awaits,
             cut_off: gauges.cut_off,
+            site: self.catalog.locality().site.clone(),
+            lost_sites: self.serf.lost_sites(),
             members_revision: format!("{:x}", hash_members(&self.serf)),
             values_revision: self.values.version().number().to_string(),
             values_confirmed: values.is_confirmed,

@@ -11,6 +11,7 @@ const GOSSIP_PORT: &str = "Use the port of its -bind, which is 7946 by default."
 const CHECK_LOAD: &str = "Check the load, the CPU limit and the swap of its machine.";
 const RESOLVE_FOREIGN: &str =
     "`serf kv discard` there drops its values, and `serf kv merge` combines both sets.";
+const SET_SITE: &str = "Set 'site' on that node, or the tag site if its agent lacks that setting.";
 const ADVERTISE_THERE: &str = "Set -advertise on that node to an address that all members can reach.";
 
 /// Defines [`Fault`] from rows of `VARIANT: CODE, PROBLEM, REMEDY;`. The texts are format strings.
@@ -86,6 +87,16 @@ faults! {
     CutOff { members: usize }: "cut-off",
         "It is cut off: {members} member(s) failed while no peer answered. Service discovery still lists them.",
         "Check its network and firewall. If those members are really gone, remove them with `serf force-leave`.";
+    SiteLost { site: String, members: usize, example: String }: "site-lost",
+        "It cannot reach the site '{site}', which has {members} member(s).",
+        "Check the link between the sites. `serf doctor NAME` probes one of those members, such as '{example}'.";
+    UnknownFailoverSite { site: String }: "unknown-site",
+        "Its 'site_failover' names the site '{site}', which no member has.",
+        "Correct the name, or join the members of that site.";
+    InvalidSite { tag: String, own: String }: "invalid-site",
+        "Its tag site={tag} is not a valid name, so this node counts it as part of '{own}'.",
+        "Use up to 63 letters, digits, and inner '-' or '_'. {SET_SITE}";
+    NoSite { own: String }: "no-site", "It has no site, so this node counts it as part of '{own}'.", "{SET_SITE}";
     AwaitsState: "not-joined", "It has not received the member list of its cluster, so it offers no service discovery.",
         "Check its join addresses, and allow TCP to the gossip port of the members.";
     OtherNodeAnswers: "wrong-advertise", "A node with another name answers at this address.",

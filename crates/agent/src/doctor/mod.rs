@@ -3,10 +3,11 @@
 
 mod fault;
 mod probe;
+mod sites;
 mod sources;
 mod values;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind::ConnectionRefused;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -23,8 +24,10 @@ use tokio::task::spawn_blocking;
 use self::fault::Fault;
 use self::probe::Prober;
 use self::probe::TcpFailure::{self, Closed, Connect, Silent, Unreadable};
+use self::sites::SiteReport;
 use crate::config::address::resolve;
 use crate::config::{Config, HostNames};
+use crate::model::locality::Locality;
 use crate::seeds::JoinList;
 use crate::support::text::logged_name;
 use crate::telemetry::Telemetry;
@@ -64,6 +67,8 @@ pub(crate) struct Doctor {
     /// The other live members by name.
     members: BTreeMap<Vec<u8>, Node>,
     failed: Vec<Node>,
+    /// The names of the members of lost sites. They are probed only on request.
+    lost: BTreeSet<Vec<u8>>,
     /// The local node, if it runs in this process.
     serf: Option<Serf>,
 }
@@ -84,13 +89,14 @@ pub async fn examine_without_agent(config: &Config, address: &str) -> DoctorResp
     doctor.examine(address).await
 }
 
-/// Examines one address, or the members if it is empty. Also reports faults of the local node and of the values.
+/// Examines one address, or the members if it is empty. Also reports faults of the local node, the values and the sites.
 ///
 /// `disk_problems` is `None` without a data directory.
 pub(crate) async fn examine(
     configured: &Doctor,
     serf: &Serf,
     telemetry: &Telemetry,
+    locality: &Locality,
     address: &str,
     disk_problems: Option<Vec<String>>,
 ) -> DoctorResponse {
@@ -99,7 +105,13 @@ pub(crate) async fn examine(
         let members = members.iter().filter(|member| member.status == status);
         members.filter_map(|member| Node::new(member.name.as_bytes(), &member.addr)).collect()
     });
-    let mut doctor = Doctor { failed, serf: Some(serf.clone()), ..configured.clone() };
+    let mut sites = SiteReport::default();
+    if address.is_empty() {
+        sites = SiteReport::of(locality, &members, &serf.lost_sites());
+    }
+
+    let mut doctor =
+        Doctor { failed, lost: sites.lost_members, serf: Some(serf.clone()), ..configured.clone() };
     doctor.prober.bind.set_port(serf.local_addr().port());
     doctor.prober.gossip.keys = serf.keys().local();
     doctor.set_members(live);
@@ -117,6 +129,9 @@ pub(crate) async fn examine(
     {
         faults.push(Fault::AwaitsState);
     }
+
+    faults.extend(sites.faults);
+    report.findings.extend(sites.findings);
 
     if address.is_empty() {
         faults.extend(values::unconfirmed(serf).await);
@@ -165,8 +180,17 @@ impl Doctor {
         let address = (advertise.unwrap_or(ip), advertise_port.unwrap_or(port)).into();
         let prober = Prober { bind, gossip: config.node.gossip.clone() };
         let local = Node { name: prober.gossip.name.as_bytes().to_vec(), address };
-        let (start_join, (members, failed)) = (config.settings.start_join.clone(), Default::default());
-        Self { prober, local, is_running: true, start_join, retry_join, members, failed, serf: None }
+        Self {
+            prober,
+            local,
+            is_running: true,
+            start_join: config.settings.start_join.clone(),
+            retry_join,
+            members: BTreeMap::new(),
+            failed: Vec::new(),
+            lost: BTreeSet::new(),
+            serf: None,
+        }
     }
 
     /// Takes the live members, among them the local node with its advertised address.
@@ -180,7 +204,7 @@ impl Doctor {
     }
 
     async fn examine(&self, address: &str) -> DoctorResponse {
-        let (mut peers, mut skipped) = (Vec::new(), 0);
+        let (mut peers, mut skipped) = (Vec::<Node>::new(), 0);
         let list = if address.is_empty() {
             self.retry_join.borrow().clone()
         } else {
@@ -191,12 +215,10 @@ impl Doctor {
         if address.is_empty() {
             let joins = [&self.start_join[..], &addresses].concat();
             addresses = if self.members.is_empty() { joins } else { Vec::new() };
-            peers.extend(sample(self.members.values()).chain(sample(&self.failed)).cloned());
-            let counts = [self.members.len(), self.failed.len(), addresses.len()];
-            skipped = counts.iter().map(|count| count.saturating_sub(PEERS_MAX) as u64).sum();
-        } else {
-            skipped += addresses.len().saturating_sub(PEERS_MAX) as u64;
+            peers = self.sample_members();
+            skipped = (self.members.len() + self.failed.len() - peers.len()) as u64;
         }
+        skipped += addresses.len().saturating_sub(PEERS_MAX) as u64;
         // All nodes may have the same join addresses, their own among them.
         let is_own_join = |to| address.is_empty() && (self.is_advertised(to) || self.is_bound(to));
         for found in join_all(addresses.iter().take(PEERS_MAX).map(|text| self.resolve(text))).await {
@@ -224,6 +246,13 @@ impl Doctor {
         }
         findings.sort_by(|a, b| (&a.node, &a.address).cmp(&(&b.node, &b.address)));
         DoctorResponse { examined: peers.len() as u64, findings, skipped }
+    }
+
+    /// Chooses the live and the failed members to probe. Those of a lost site would only time out.
+    fn sample_members(&self) -> Vec<Node> {
+        let live = self.members.values().filter(|node| !self.lost.contains(&node.name));
+        let failed = self.failed.iter().filter(|node| !self.lost.contains(&node.name));
+        sample(live).chain(sample(failed)).cloned().collect()
     }
 
     /// Whether a member was failed at the start of the run, and has not returned during it.

@@ -55,6 +55,8 @@ struct Reading {
     started: u64,
     #[deref]
     node: Stats,
+    /// Set only for a page for Prometheus.
+    lost_sites: usize,
     agent: AgentStats,
     events: BTreeMap<String, u64>,
     queries: BTreeMap<String, u64>,
@@ -179,9 +181,9 @@ impl Telemetry {
         });
     }
 
-    /// Formats all metrics for Prometheus.
-    pub(crate) fn page(&self) -> String {
-        let now = self.0.borrow().now.clone();
+    /// Formats all metrics for Prometheus. The statistics of the node lack the number of lost sites.
+    pub(crate) fn page(&self, lost_sites: usize) -> String {
+        let now = Reading { lost_sites, ..self.0.borrow().now.clone() };
         prometheus::page(&now)
     }
 

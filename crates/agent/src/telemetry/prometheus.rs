@@ -39,6 +39,7 @@ fn table(p: &mut Page, reading: &Reading) {
     p.gauge("serf_suspected_members", "Members that may have failed and can still refute it.").value(gauges.suspected);
     p.gauge("serf_unreachable_members", "Members that are unreachable or flapping, and have not failed.")
         .value(gauges.unreachable);
+    p.gauge("serf_lost_sites", "Other sites that this agent cannot reach.").value(reading.lost_sites);
     p.counter("serf_member_joins_total", "Members that joined or rejoined.").value(serf.joins);
     p.counter("serf_member_flaps_total", "Members that rejoined shortly after a failure.").value(serf.flaps);
     p.counter("serf_member_leaves_total", "Members that left.").value(serf.left);

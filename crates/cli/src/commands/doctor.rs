@@ -17,8 +17,8 @@ pub(crate) const COMMAND: Command = Command {
     about: "Probe the members, and print one line for each fault with its remedy. With ADDRESS, probe only the node at \
         this gossip address, or the member with this name. The command joins no cluster.\n\
         It finds blocked UDP and TCP, wrong keys, labels and ports, duplicate names, unreachable advertised addresses, \
-        lost large packets, overloaded nodes, and jumps of the local clock. It tests TCP and large packets only in the \
-        direction of the peer, so run it on both nodes.\n\
+        lost large packets, overloaded nodes, lost and wrong sites, and jumps of the local clock. It tests TCP and large \
+        packets only in the direction of the peer, so run it on both nodes.\n\
         On a terminal, and with -health, it also reports failing checks with their last error, drains, and services \
         without an available instance.\n\
         The local agent sends the probes. If it does not run, or is one of HashiCorp's Serf, pass its configuration. \
@@ -35,8 +35,8 @@ pub(crate) const COMMAND: Command = Command {
     "remedy": "Allow UDP to and from this port in all firewalls on the way."
   }]
 }"#,
-    output: "One run examines at most 32 live and 32 failed members, chosen at random. `skipped` counts the others. \
-        `node` is empty if the name is unknown.",
+    output: "One run examines at most 32 live and 32 failed members, chosen at random, and none of a lost site. \
+        `skipped` counts the others. `node` is empty if the name is unknown.",
     failure: "There is a finding, or the agent was not reached. Checks and services count only with -health, and \
         drains never.",
     examples: &[

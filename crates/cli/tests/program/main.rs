@@ -24,6 +24,7 @@ mod join;
 mod key_rotation;
 mod kv;
 mod life_cycle;
+mod lost_sites;
 mod members;
 mod mixed_clusters;
 mod monitor;

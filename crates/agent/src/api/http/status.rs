@@ -50,7 +50,7 @@ pub(super) async fn summary(cx: Context, _: Query<NoParameters>) -> Response {
     responses((status = 200, description = "The metrics.", body = String, content_type = "text/plain")))]
 pub(super) async fn scrape_metrics(cx: Context) -> Response {
     let headers = [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    cx.expensive(|| (headers, cx.core().telemetry().page())).await
+    cx.expensive(|| (headers, cx.core().metrics_page())).await
 }
 
 #[derive(serde::Serialize, utoipa::ToSchema)]
