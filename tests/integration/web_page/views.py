@@ -195,7 +195,32 @@ def entries_from_before_a_restart_keep_their_times(page):
     page.shows("[aria-label=Reasons]", "Member drained disk swap", "· 5 h")
 
 
+def map_groups_by_site_and_a_lost_site_has_one_notice(page):
+    local = Agent("lb-1", site="ams")
+    for name in "web-1", "web-2":
+        Agent(name, local, site="fra")
+    page.open(local, "map")
+    page.lists("ams 1", "fra 2", selector=".map h3")
+
+    # Only the loss is simulated: a real one needs a cut link.
+    page.script("""
+        const entries = [{ time: new Date(), node: "lb-1", change: "site-lost", site: "fra", members: 2, reason: "" }];
+        const original = fetch;
+        window.fetch = async (url, options) => {
+            if (url === "v1/history") return Response.json({ entries });
+            const response = await original(url, options);
+            return url === "v1/summary" ? Response.json({ ...await response.json(), lost_sites: ["fra"] }) : response;
+        };""")
+    local.request("PUT v1/local/drain")
+    page.shows("#lost-site-fra", "The site fra does not answer.")
+    for view in "activity", "members/web-1":
+        page.go(view)
+        page.shows(".timeline li", "Site fra lost 2 members")
+    page.activate("its members")
+    page.lists("web-1", "web-2")
+
+
 TESTS = [services_show_the_reason_for_each_missing_instance, list_follows_the_members_and_search_is_in_the_url,
          list_follows_reachability_without_an_event, unknown_kind_of_change_appears_with_its_word,
          changes_that_follow_others_closely_are_not_misreported, reason_of_a_drain_is_shown, version_of_a_member_is_shown,
-         entries_from_before_a_restart_keep_their_times]
+         entries_from_before_a_restart_keep_their_times, map_groups_by_site_and_a_lost_site_has_one_notice]

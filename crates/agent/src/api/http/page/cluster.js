@@ -53,6 +53,9 @@ function combine() {
 /** Names of services match in any case. @param {ListedInstance} instance */
 export const serviceName = (instance) => instance.name.toLowerCase();
 
+/** Names of sites match in any case. Empty for a member without the tag. @param {ListedMember} member */
+export const siteOf = (member) => member.tags.site?.toLowerCase() ?? "";
+
 /** @param {Service} service */
 const share = (service) => service.available / service.instances.length;
 

@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 import { badge, code, symbol, untrusted } from "./parts.js";
 import { href } from "./router.js";
 import { store } from "./store.js";
-import { clock } from "./text.js";
+import { clock, printable } from "./text.js";
 
 /** The title of each view in the navigation, by its name in the URL. */
 export const TITLES = new Map([
@@ -63,8 +63,17 @@ export function alert() {
   return h("div.alert", { role: "alert" }, lost);
 }
 
+/** @param {string} site */
+function lostSite(site) {
+  return banner(`lost-site-${site}`, "unreachable", `The site ${printable(site)} does not answer.`, [
+    "This agent cannot reach ",
+    h("a", { href: href("members", "", { q: `site=${site}` }) }, "its members"),
+    ". Check the link between the sites.",
+  ]);
+}
+
 export function warnings() {
-  const { encryption, awaits, cut_off } = store.summary ?? {};
+  const { encryption, awaits, cut_off, lost_sites = [] } = store.summary ?? {};
   return h("div.warnings", { role: "status" }, [
     awaits === "members" && banner("incomplete", "unreachable", "This agent does not know its cluster yet.", [
       "Members and services may be missing. If this lasts, run ",
@@ -74,6 +83,7 @@ export function warnings() {
     cut_off && banner("cut-off", "failed", "This agent is cut off.", [
       "It reaches no peer, so the members that it lists as failed are probably running. Open the page of another agent.",
     ]),
+    lost_sites.map(lostSite),
     encryption === "off" && banner("encryption", "failing", "This cluster is not encrypted.", [
       "Any host that reaches a member can join it. Create a key with ",
       code("serf keygen"),

@@ -1,10 +1,10 @@
 // The picture of the cluster: a tile for each member, in groups. The whole map is one tab stop.
 
-import { hasProblem, memberTexts, serviceName } from "./cluster.js";
+import { hasProblem, memberTexts, serviceName, siteOf } from "./cluster.js";
 import { h } from "./dom.js";
 import { empty, symbol, untrusted } from "./parts.js";
 import { href, hrefWith } from "./router.js";
-import { redraw } from "./store.js";
+import { redraw, store } from "./store.js";
 import { compare, groupBy, number, plural, printable, search } from "./text.js";
 
 // With more tiles, healthy members are only counted.
@@ -43,6 +43,7 @@ function groupingTags(members) {
 
 /** @param {Member[]} members @param {string[]} keys */
 function defaultGrouping(members, keys) {
+  if (store.summary?.site && new Set(members.map(siteOf)).size > 1) return "tag:site";
   if (members.length <= CARDS_MAX) return "none";
 
   const key = keys.find((key) => {
@@ -65,6 +66,7 @@ function groupsOf(members, grouping) {
         group: serviceName(it),
       }));
     }
+    if (grouping === "tag:site" && store.summary?.site) return [{ ...tile, group: siteOf(member) }];
     return [{ ...tile, group: grouping.startsWith("tag:") && Object.hasOwn(member.tags, key) ? member.tags[key] : "" }];
   });
 

@@ -37,6 +37,8 @@ const KINDS = new Map([
   ["service-passing", ["healthy", "service SERVICE passes check CHECK"]],
   ["service-drained", ["drained", "service SERVICE drained"]],
   ["service-undrained", ["healthy", "drain of service SERVICE ended"]],
+  ["site-lost", ["unreachable", "Site SITE lost"]],
+  ["site-returned", ["healthy", "Site SITE returned"]],
 ]);
 
 /** @type {[Change["state"], string]} A `service-passing` with a reason. */
@@ -47,19 +49,21 @@ const described = new WeakMap();
 
 /** @param {HistoryEntry} entry @returns {Change} */
 function describe(entry) {
-  const { time, node, change, reason, service_id = "", check = "" } = entry;
+  const { time, node, change, reason, service_id = "", check = "", site = "", members = 0 } = entry;
   const kind = change === "service-passing" && reason ? REMOVED_CHECK : KINDS.get(change);
   const [state, phrase] = kind ?? ["event", [change, service_id, check].filter(Boolean).join(" ")];
-  const text = printable(phrase.replace(/SERVICE|CHECK/g, (word) => word === "CHECK" ? check : service_id));
+  /** @type {Record<string, string>} */
+  const names = { SERVICE: service_id, CHECK: check, SITE: site };
+  const text = printable(phrase.replace(/SERVICE|CHECK|SITE/g, (word) => names[word]));
 
   const detail = reason === "new member" || kind === REMOVED_CHECK ? "" : printable(reason);
   const result = {
     key: `${time} ${node} ${text}`,
     time: Date.parse(time),
     state,
-    nodes: [node],
+    nodes: site ? [] : [node],
     text,
-    detail,
+    detail: site ? plural(members, "member") : detail,
     fold: text,
   };
   described.set(entry, result);

@@ -8,6 +8,8 @@ interface Summary {
   encryption: "off" | "partial" | "enforced";
   awaits: "members" | "services" | null;
   cut_off: boolean;
+  site: string | null;
+  lost_sites: string[];
   members_revision: string;
   values_revision: string;
 }
@@ -54,6 +56,8 @@ interface HistoryEntry {
   service?: string;
   service_id?: string;
   check?: string;
+  site?: string;
+  members?: number;
 }
 
 interface Coordinate {

@@ -1,6 +1,6 @@
 // One member: its state with the reason, its services and checks, its tags, and its history.
 
-import { roundTrip } from "../cluster.js";
+import { roundTrip, siteOf } from "../cluster.js";
 import { h } from "../dom.js";
 import { DRAIN_COLUMN, drainPanel, instanceDrainCell, memberDrainButton } from "../drain.js";
 import * as parts from "../parts.js";
@@ -14,7 +14,8 @@ const CHANGES_MAX = 100;
 /** @param {Cluster} cluster @param {Route} route */
 export function memberView({ members }, { subject }) {
   const member = members.find(({ name }) => name === subject);
-  const changes = historyOf((entry) => entry.node === subject);
+  const site = member && siteOf(member);
+  const changes = historyOf((entry) => entry.site ? entry.site === site : entry.node === subject);
   const history = parts.panel(
     "History",
     null,

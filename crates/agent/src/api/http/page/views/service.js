@@ -1,5 +1,6 @@
 // One service: its instances, and its history.
 
+import { siteOf } from "../cluster.js";
 import { h } from "../dom.js";
 import { DRAIN_COLUMN, drainPanel, instanceDrainCell } from "../drain.js";
 import * as parts from "../parts.js";
@@ -70,10 +71,12 @@ function instancesPanel(instances) {
   return parts.panel("Instances", parts.searchBox("Search instances", "Member, state, tag or key=value"), list, more);
 }
 
-/** The changes of the service, and those of its members that affect all their services. @param {Service} service */
+/** The changes of the service, and those of its members and sites that affect all their services. @param {Service} service */
 function changesOf({ name, instances }) {
   const nodes = new Set(instances.map((instance) => instance.node));
-  return historyOf(({ service, node, change, reason }) => {
+  const sites = new Set(store.members?.filter((member) => nodes.has(member.name)).map(siteOf));
+  return historyOf(({ service, site, node, change, reason }) => {
+    if (site) return sites.has(site);
     if (service) return service.toLowerCase() === name;
     return nodes.has(node) && !(change === "joined" && reason === "new member");
   });
