@@ -205,6 +205,23 @@ mod tests {
     }
 
     #[test]
+    fn failover_reloads_but_site_and_zone_need_a_restart() {
+        let after = json!({"site": "ams", "zone": "z", "site_failover": ["fra, ams", "lon", "fra"], "local_minimum": 2});
+        let plan = reload(&json!({"site": "lon"}), &after).expect("accepted");
+
+        assert_eq!(plan.restart_for, ["site", "zone"]);
+        assert_eq!(plan.locality.failover, ["fra", "lon"]);
+        assert_eq!(plan.locality.minimum, 2);
+    }
+
+    #[test]
+    fn site_is_the_default_of_the_datacenter() {
+        assert_eq!(started(&json!({"site": "ams"})).consul_datacenter, "ams");
+        assert_eq!(started(&json!({"site": "ams", "consul_datacenter": "dc1"})).consul_datacenter, "dc1");
+        assert_eq!(started(&json!({"tags": {"site": "ams"}})).consul_datacenter, "dc1");
+    }
+
+    #[test]
     fn tags_stay_if_either_configuration_has_a_tags_file() {
         let directory = Directory::new();
         let with_file = json!({"tags_file": directory.write("tags", r#"{"a": "1"}"#)});

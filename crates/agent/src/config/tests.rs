@@ -509,6 +509,14 @@ fn invalid_checks_templates_and_handlers_are_reported_with_their_place() {
         (json!({"dns_addr": ":7373"}), "already used by the RPC listener"),
         (json!({"consul_addr": ":7373"}), "already used by the RPC listener"),
         (json!({"consul_datacenter": "East.1"}), "Invalid datacenter"),
+        (json!({"site": "Ams"}), "Invalid site \"Ams\""),
+        (json!({"site": "ams", "zone": "a.2"}), "Invalid zone \"a.2\""),
+        (json!({"site": "ams", "site_failover": ["fra", "lon-"]}), "Invalid site \"lon-\""),
+        (json!({"site": "ams", "local_minimum": -1}), "Invalid local minimum -1"),
+        (json!({"site": "ams", "tags": {"site": "fra"}}), "contradicts the setting 'site'"),
+        (json!({"zone": "ams-2"}), "'zone' needs a site"),
+        (json!({"site_failover": ["fra"]}), "'site_failover' needs a site"),
+        (json!({"local_minimum": 2}), "'local_minimum' needs a site"),
     ] {
         let line = first_line(&settings.to_string());
         assert!(line.starts_with("a.json:1:") && line.contains(wanted), "{line}");

@@ -253,7 +253,10 @@ fn service_error(member: &Name, error: &RegistryError) -> MaintenanceError {
 
 fn tags_error(error: &TagsError) -> MaintenanceError {
     let kind = match error {
-        TagsError::TooLong | TagsError::NoRoomForChecks | TagsError::NoRoomForServices => ErrorKind::Invalid,
+        TagsError::TooLong
+        | TagsError::NoRoomForChecks
+        | TagsError::NoRoomForServices
+        | TagsError::FromSetting(_) => ErrorKind::Invalid,
         TagsError::NotSaved(_) => ErrorKind::NotSaved,
         TagsError::ShuttingDown | TagsError::NotAnnounced(_) => ErrorKind::Unanswered,
     };

@@ -120,6 +120,24 @@ pub static GROUPS: &[Group] = &[
             "deprecated: sets the tag `role`").owner(Owner::Both).verbatim().reloads()
             .flag("role", "ROLE", "Set the role tag. Deprecated: use -tag role=ROLE."),
     ] },
+    Group { title: "Sites", rows: &[
+        node("site", Text("string", |c, name| assign(&mut c.site, Some(name.into()))),
+            "[site](sites.md) of this node, such as a datacenter; it becomes the tag `site`")
+            .owner(Owner::Both)
+            .flag("site", "NAME", "Place this node in this site, such as a datacenter or a region."),
+        node("zone", Text("string", |c, name| assign(&mut c.zone, Some(name.into()))),
+            "zone of this node within its site; it becomes the tag `zone`")
+            .owner(Owner::Both)
+            .flag("zone", "NAME", "Place this node in this zone of its site. Needs -site."),
+        agent("site_failover", Type::List, "sites that [local answers](sites.md#local-answers) add, in this order")
+            .reloads()
+            .flag("site-failover", "NAME", "Add this site to local answers if the sites before it have too few \
+                instances. Needs -site."),
+        agent("local_minimum", Type::Number, "available instances that a group needs to be the local answer")
+            .default("1").reloads()
+            .flag("local-minimum", "N", "Widen a local answer until it has this many available instances. Needs \
+                -site."),
+    ] },
     Group { title: "Network", rows: &[
         node("bind", Text("address", parse::bind),
             "address for gossip: `HOST`, `HOST:PORT`, `IPV6` or `[IPV6]:PORT`; default port 7946")
@@ -230,9 +248,10 @@ pub static GROUPS: &[Group] = &[
             "directory with Consul's JSON files, whose `service` and `services` become services of this node")
             .verbatim().reloads()
             .flag("consul-config-dir", "PATH", "Read services from Consul's JSON files in this directory."),
-        agent("consul_datacenter", Type::Text, "name of the datacenter in Consul's API and DNS names")
+        agent("consul_datacenter", Type::Text, "name of the datacenter in Consul's API and DNS names; `site` replaces the default")
             .default("dc1")
-            .flag("consul-datacenter", "NAME", "Use this name for the datacenter in Consul's API and DNS names."),
+            .flag("consul-datacenter", "NAME", "Use this name for the datacenter in Consul's API and DNS names. \
+                -site replaces the default."),
     ] },
     Group { title: "Events and queries", rows: &[
         agent("event_handlers", Type::Handlers,

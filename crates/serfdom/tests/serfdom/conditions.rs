@@ -45,6 +45,27 @@ async fn member_at_a_dead_address_is_unreachable_but_alive() {
 }
 
 #[tokio::test]
+async fn site_and_zone_reach_peers_and_survive_a_change_of_tags() {
+    let network = Memory::new();
+    let a = start(&network, "a", |_| {}).await;
+    let b = start(&network, "b", |config| {
+        config.site = Some("ams".into());
+        config.zone = Some("ams-2".into());
+    })
+    .await;
+    within(b.join([addr(&a)])).await.unwrap();
+
+    within(b.set_tags([("role".into(), "web".into())].into())).await.unwrap();
+    until(|| a.members().iter().any(|member| member.tags().contains_key("role"))).await;
+
+    let members = a.members();
+    assert_eq!(members[0].site(), None);
+    assert_eq!(members[1].site().as_deref(), Some("ams"));
+    assert_eq!(members[1].zone().as_deref(), Some("ams-2"));
+    assert!(b.lost_sites().is_empty());
+}
+
+#[tokio::test]
 async fn observer_receives_each_change_although_events_are_held() {
     let network = Memory::new();
     let seen = Arc::new(Mutex::new(Vec::<Transition>::new()));

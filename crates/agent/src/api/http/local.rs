@@ -276,7 +276,10 @@ pub(super) fn require_empty(body: &[u8], remedy: &str) -> ApiResult<()> {
 
 fn tags_error(error: TagsError) -> ApiError {
     match error {
-        TagsError::TooLong | TagsError::NoRoomForChecks | TagsError::NoRoomForServices => bad_request(error),
+        TagsError::TooLong
+        | TagsError::NoRoomForChecks
+        | TagsError::NoRoomForServices
+        | TagsError::FromSetting(_) => bad_request(error),
         TagsError::NotSaved(_) => (StatusCode::INSUFFICIENT_STORAGE, error.to_string()),
         TagsError::ShuttingDown | TagsError::NotAnnounced(_) => unavailable(error),
     }

@@ -57,7 +57,7 @@ pub(super) fn evaluate(
     }
     let Some(first) = places.first() else { return services };
 
-    let has_room = allow_services(&node.tags, &all_failing(node_checks));
+    let has_room = allow_services(&node.announced_tags(&node.tags), &all_failing(node_checks));
     if let Err(problem) = check_node(node.protocol_version, has_room) {
         first.reject(collector, problem);
     }

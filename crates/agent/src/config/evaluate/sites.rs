@@ -16,7 +16,7 @@ pub(super) fn locality(collector: &mut Collector, node: &mut serf::Config) -> Lo
     let minimum = minimum(collector);
     if !has_site && collector.is_complete() {
         let dependent = [
-            ("zone", node.zone.take().is_some()),
+            ("zone", node.zone.is_some()),
             ("site_failover", !failover.is_empty()),
             ("local_minimum", minimum > 1),
         ];
@@ -25,12 +25,16 @@ pub(super) fn locality(collector: &mut Collector, node: &mut serf::Config) -> Lo
         }
     }
 
+    if node.site.is_none() {
+        node.zone = None;
+    }
+
     for (key, setting) in [(SITE_TAG, &node.site), (ZONE_TAG, &node.zone)] {
         if let (Some(setting), Some(tag)) = (setting, node.tags.get(key))
             && !tag.eq_ignore_ascii_case(setting)
         {
             let text = format!("The tag {key}={tag:?} contradicts the setting '{key}', which is {setting:?}");
-            collector.reject(key, text, "remove the tag from the configuration or from the tags file");
+            collector.reject("tags", text, "remove the tag from the configuration or from the tags file");
         }
     }
 
@@ -38,14 +42,16 @@ pub(super) fn locality(collector: &mut Collector, node: &mut serf::Config) -> Lo
 }
 
 fn failover(collector: &mut Collector, own_site: Option<&str>) -> Vec<String> {
-    let names: Vec<String> = collector.values().get("site_failover");
+    let items: Vec<String> = collector.values().get("site_failover");
 
     // One list can serve all sites, so it may include the own one.
     let mut sites = Vec::new();
-    for (index, name) in names.into_iter().enumerate() {
-        let is_valid = validate_name(collector, &format!("site_failover[{index}]"), "site", &name);
-        if is_valid && own_site != Some(name.as_str()) && !sites.contains(&name) {
-            sites.push(name);
+    for (index, item) in items.iter().enumerate() {
+        for name in item.split(',').map(|name| name.trim().to_owned()) {
+            let is_valid = validate_name(collector, &format!("site_failover[{index}]"), "site", &name);
+            if is_valid && own_site != Some(name.as_str()) && !sites.contains(&name) {
+                sites.push(name);
+            }
         }
     }
     sites

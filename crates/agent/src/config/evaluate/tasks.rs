@@ -44,7 +44,7 @@ pub(super) fn checks(collector: &mut Collector, settings: &Settings, node: &serf
         }
     }
 
-    if !checks.is_empty() && !fit(&with_failing(&node.tags, &all_failing(&checks))) {
+    if !checks.is_empty() && !fit(&with_failing(&node.announced_tags(&node.tags), &all_failing(&checks))) {
         let text = "The tags leave no room for the names of failing checks";
         let remedy = "shorten tags or names: together they may have 512 bytes";
         collector.report_fault(Fault::TagSize, Kind::Value, "checks", text, remedy);

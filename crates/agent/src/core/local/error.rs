@@ -22,6 +22,9 @@ pub enum TagsError {
     /// The tags would exceed the 509 bytes of a node with services, if all checks failed. Nothing has changed.
     #[error("{}", AdmissionError::LongTags)]
     NoRoomForServices,
+    /// The change sets or deletes this tag, which comes from the setting of the same name. Nothing has changed.
+    #[error("the tag '{0}' comes from the setting '{0}'; change that setting, and restart the agent")]
+    FromSetting(String),
     /// The node is leaving, or has stopped. Nothing has changed.
     #[error("the agent is shutting down")]
     ShuttingDown,

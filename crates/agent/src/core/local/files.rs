@@ -76,6 +76,7 @@ impl Files {
     ) -> Result<LocalTags, NoRoomForDrain> {
         let is_in_data_dir = |path: &Path| config.node.data_dir.as_deref() == Some(files::directory_of(path));
         let tags = config.node.serf.tags.clone();
+        let from_settings = config.node.serf.announced_tags(&Tags::new());
         let checks = all_failing(&config.checks);
         if let Some(path) = &self.tags {
             if is_in_data_dir(path)
@@ -83,10 +84,10 @@ impl Files {
             {
                 unused.push(UnusedFile::damaged(path, &error));
             }
-            return Ok(LocalTags::from_file(tags, checks));
+            return Ok(LocalTags::from_file(tags, checks).with_settings(from_settings));
         }
 
-        let mut tags = LocalTags::from_configuration(tags, checks);
+        let mut tags = LocalTags::from_configuration(tags, checks).with_settings(from_settings);
         if let Some(path) = &self.drain
             && path.is_file()
         {

@@ -233,7 +233,7 @@ impl Local {
 
     /// Checks that the node has room for the services of a reload, together with the registered ones.
     pub(super) fn check_reload(&self, plan: &Plan) -> Result<(), NoRoomAfterReload> {
-        let tags = self.tags.reloaded(plan.tags.clone());
+        let tags = self.tags.completed(&self.tags.reloaded(plan.tags.clone()));
         self.check_services(&plan.services, &plan.checks, &tags, self.protocol)
     }
 

@@ -12,6 +12,8 @@ use crate::model::tags::fit;
 pub(super) struct LocalTags {
     /// The tags of the operator. Only these are saved.
     tags: Tags,
+    /// The tags of the settings `site` and `zone`. They take room, but no client changes them.
+    from_settings: Tags,
     /// The names of the failing checks.
     failing: String,
     /// The names of all checks. The tags leave room for them.
@@ -31,7 +33,14 @@ pub(super) struct Reloaded {
 
 impl LocalTags {
     pub(super) fn from_file(tags: Tags, checks: String) -> Self {
-        Self { tags, failing: String::new(), checks, configured: None, configured_drain: None }
+        Self {
+            tags,
+            from_settings: Tags::new(),
+            failing: String::new(),
+            checks,
+            configured: None,
+            configured_drain: None,
+        }
     }
 
     pub(super) fn from_configuration(tags: Tags, checks: String) -> Self {
@@ -39,9 +48,20 @@ impl LocalTags {
         Self { configured: Some(tags.clone()), configured_drain, ..Self::from_file(tags, checks) }
     }
 
+    pub(super) fn with_settings(self, from_settings: Tags) -> Self {
+        Self { from_settings, ..self }
+    }
+
+    /// These tags of the operator, together with those of the settings.
+    pub(super) fn completed(&self, tags: &Tags) -> Tags {
+        let mut completed = tags.clone();
+        completed.extend(self.from_settings.clone());
+        completed
+    }
+
     /// The tags that other members see.
     pub(super) fn announced(&self) -> Tags {
-        with_failing(&self.tags, &self.failing)
+        with_failing(&self.completed(&self.tags), &self.failing)
     }
 
     /// The tags that the tags file has.
@@ -69,13 +89,24 @@ impl LocalTags {
     }
 
     /// The tags after a change, if they are not too long. [`Self::commit`] applies them.
-    pub(super) fn with_change(&self, delete: &[String], set: Tags) -> Result<Tags, TagsError> {
+    pub(super) fn with_change(&self, delete: &[String], mut set: Tags) -> Result<Tags, TagsError> {
+        for (key, value) in &self.from_settings {
+            let is_changed = match set.remove(key) {
+                Some(new) => new != *value,
+                None => delete.contains(key),
+            };
+            if is_changed {
+                return Err(TagsError::FromSetting(key.clone()));
+            }
+        }
+
         let mut tags = self.tags.clone();
         tags.retain(|key, _| !delete.contains(key));
         tags.extend(set);
 
-        check_size(&tags, &self.checks)?;
-        check_size(&tags, &self.failing)?;
+        let completed = self.completed(&tags);
+        check_size(&completed, &self.checks)?;
+        check_size(&completed, &self.failing)?;
         Ok(tags)
     }
 
@@ -84,7 +115,7 @@ impl LocalTags {
     }
 
     pub(super) fn allows_services_with(&self, tags: &Tags) -> bool {
-        allow_services(tags, &self.checks)
+        allow_services(&self.completed(tags), &self.checks)
     }
 
     pub(super) fn commit(&mut self, tags: Tags) {
@@ -99,7 +130,7 @@ impl LocalTags {
             None => self.configured_drain.clone(),
         };
         let tags = self.reloaded(configured.clone());
-        check_size(&tags, &checks)?;
+        check_size(&self.completed(&tags), &checks)?;
 
         if tags != self.tags {
             log::info!(target: "agent", "applying the tags of the configuration");
@@ -134,7 +165,7 @@ impl LocalTags {
     /// Adds the changes that clients have made before a restart. If they have no room, only the drain stays.
     pub(super) fn take_over(&mut self, handed: &HandedTags, has_services: bool) {
         let tags = after_restart(handed, self.configured.as_ref().unwrap_or(&self.tags));
-        let error = match check_size(&tags, &self.checks) {
+        let error = match check_size(&self.completed(&tags), &self.checks) {
             Ok(()) if has_services && !self.allows_services_with(&tags) => TagsError::NoRoomForServices,
             Ok(()) => {
                 self.tags = tags;
@@ -205,6 +236,19 @@ mod tests {
         assert!(change(300).is_ok());
         assert!(matches!(change(450), Err(TagsError::NoRoomForChecks)));
         assert!(matches!(change(600), Err(TagsError::TooLong)));
+    }
+
+    #[test]
+    fn tag_of_a_setting_takes_room_and_is_neither_changed_nor_saved() {
+        let site = "s".repeat(60);
+        let local = LocalTags::from_file(Tags::new(), String::new()).with_settings(tags(&[("site", &site)]));
+        let set = |key: &str, value: &str| local.with_change(&[], tags(&[(key, value)]));
+
+        assert_eq!(local.announced(), tags(&[("site", &site)]));
+        assert_eq!(set("site", &site).expect("it is no change"), Tags::new());
+        assert!(matches!(set("site", "fra"), Err(TagsError::FromSetting(_))));
+        assert!(matches!(local.with_change(&["site".into()], Tags::new()), Err(TagsError::FromSetting(_))));
+        assert!(matches!(set("long", &"x".repeat(470)), Err(TagsError::TooLong)));
     }
 
     #[test]

@@ -19,6 +19,7 @@ impl Local {
     /// Checks that an agent with this configuration can keep all tags and registered services.
     pub(in crate::core::local) fn check_restart(&self, config: &Config) -> Result<(), NoRoomAfterReload> {
         let tags = after_restart(&self.tags.handover(), &config.node.serf.tags);
+        let tags = config.node.serf.announced_tags(&tags);
         check_size(&tags, &all_failing(&config.checks)).map_err(NoRoomAfterReload::Tags)?;
 
         self.check_services(&config.services, &config.checks, &tags, config.node.serf.protocol_version)
