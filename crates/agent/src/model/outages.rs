@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use serfdom::{Cause, Condition};
 use serfdom_client::{Pairs, message};
 
+/// The name of [`Cause::Site`] in the records of an agent.
+const SITE_CAUSE: &str = "site";
+
 /// The unreachable members of a cluster at one time.
 ///
 /// ```
@@ -39,6 +42,9 @@ pub(crate) struct Rank {
     /// A flapping member answers, so it leaves last.
     is_flapping: bool,
     pub(crate) since: SystemTime,
+    /// Whether its whole site is lost. The limit of one half does not apply to such a member.
+    #[serde(default)]
+    is_site_lost: bool,
 }
 
 impl Outage {
@@ -47,7 +53,11 @@ impl Outage {
         if !condition.is_unreachable {
             return None;
         }
-        let rank = Rank { is_flapping: condition.cause == Cause::Flapping, since: condition.since };
+        let rank = Rank {
+            is_flapping: condition.cause == Cause::Flapping,
+            since: condition.since,
+            is_site_lost: matches!(condition.cause, Cause::Site { .. }),
+        };
         Some(Self { rank, reason: condition.cause.to_string() })
     }
 }
@@ -60,7 +70,8 @@ impl Outages {
         for (name, condition) in conditions.iter().filter(|(_, condition)| condition.is_unreachable) {
             let since = UNIX_EPOCH.checked_add(Duration::from_millis(condition.since));
             let is_flapping = condition.cause == Cause::Flapping.as_str();
-            let rank = Rank { is_flapping, since: since.unwrap_or(UNIX_EPOCH) };
+            let is_site_lost = condition.cause == SITE_CAUSE;
+            let rank = Rank { is_flapping, since: since.unwrap_or(UNIX_EPOCH), is_site_lost };
             by_name.insert(name.to_string(), Outage { rank, reason: condition.reason.to_string() });
         }
         Self { by_name }
@@ -72,7 +83,8 @@ impl Outages {
     }
 
     /// The members that leave a selection, given by the names of its otherwise available members. They are at most
-    /// half of it: those that have been unreachable longest, and flapping ones last.
+    /// half of it: those that have been unreachable longest, and flapping ones last. The members of a lost site do not
+    /// count: they all leave, unless the selection has no others.
     pub fn withdrawn<'a>(&self, selection: impl IntoIterator<Item = &'a str>) -> BTreeSet<&'a str> {
         if self.is_empty() {
             return BTreeSet::new();
@@ -97,14 +109,26 @@ impl Outages {
 /// The guard: returns the unreachable members that leave a selection, which are at most half of it. If more are
 /// unreachable, the network is the likely cause, and the rest could not carry the load. `T` identifies a member, and
 /// has the order of the names.
+///
+/// The members of a lost site do not count. They all leave, unless the selection has no others.
 pub(crate) fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>)>) -> BTreeSet<T> {
     let mut size = 0;
     let mut unreachable = Vec::new();
+    let mut in_lost_sites = Vec::new();
     for (member, rank) in selection {
+        if rank.is_some_and(|rank| rank.is_site_lost) {
+            in_lost_sites.push(member);
+            continue;
+        }
+
         size += 1;
         if let Some(rank) = rank {
             unreachable.push((rank, member));
         }
+    }
+
+    if size == 0 {
+        return BTreeSet::new();
     }
 
     let limit = size / 2;
@@ -112,7 +136,7 @@ pub(crate) fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>
         unreachable.select_nth_unstable(limit);
         unreachable.truncate(limit);
     }
-    unreachable.into_iter().map(|(_, member)| member).collect()
+    unreachable.into_iter().map(|(_, member)| member).chain(in_lost_sites).collect()
 }
 
 #[cfg(test)]
@@ -150,6 +174,15 @@ mod tests {
     fn longest_outage_leaves_first_and_names_break_ties() {
         assert_eq!(withdrawn("a b c", &["a 3 silent", "b 2 silent", "c 1 silent"]), "c");
         assert_eq!(withdrawn("c b a", &["a 2 silent", "b 1 silent", "c 1 silent"]), "b");
+    }
+
+    #[test]
+    fn lost_site_leaves_whatever_its_size_unless_nothing_would_stay() {
+        let unreachable = ["b 9 silent", "c 9 silent", "x 1 site", "y 1 site", "z 1 site"];
+
+        assert_eq!(withdrawn("a x y z", &unreachable), "x y z");
+        assert_eq!(withdrawn("a b c x y z", &unreachable), "b x y z");
+        assert_eq!(withdrawn("x y z", &unreachable), "");
     }
 
     #[test]
