@@ -1,5 +1,6 @@
 //! Where the agent is, and which members are local to it.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -47,9 +48,23 @@ impl Locality {
     /// The site of a member, in lower case. A member without a valid tag is in the agent's site. `None` if the agent
     /// has no site.
     pub(crate) fn site_of(&self, node: &Node) -> Option<String> {
-        let own = self.site.as_ref()?;
-        let tagged = node.tags.get(SITE_TAG).map(str::to_ascii_lowercase);
-        Some(tagged.filter(|name| is_site_name(name)).unwrap_or_else(|| own.clone()))
+        self.site_of_tag(node.tags.get(SITE_TAG)).map(Cow::into_owned)
+    }
+
+    /// Whether [`Self::site_of`] a member is this one. It allocates nothing for a valid tag.
+    pub(crate) fn is_in_site(&self, node: &Node, site: &str) -> bool {
+        self.site_of_tag(node.tags.get(SITE_TAG)).is_some_and(|found| found == site)
+    }
+
+    fn site_of_tag<'a>(&'a self, tag: Option<&'a str>) -> Option<Cow<'a, str>> {
+        let own = self.site.as_deref()?;
+        let tag = tag.unwrap_or(own);
+        if is_site_name(tag) {
+            return Some(Cow::Borrowed(tag));
+        }
+
+        let lower = tag.to_ascii_lowercase();
+        Some(if is_site_name(&lower) { Cow::Owned(lower) } else { Cow::Borrowed(own) })
     }
 
     /// The groups of this agent, the smallest first.
@@ -67,15 +82,32 @@ impl Locality {
         groups
     }
 
+    /// The name of one of [`Self::groups`] for operators, such as `sites ams, fra`.
+    pub(crate) fn describe(&self, group: Group) -> String {
+        let site = self.site.as_deref().unwrap_or_default();
+        match group {
+            Group::Zone => format!("zone {}", self.zone.as_deref().unwrap_or_default()),
+            Group::Site => format!("site {site}"),
+            Group::Failover(last) => format!("sites {site}, {}", self.failover[..=last].join(", ")),
+            Group::All => "all".to_owned(),
+        }
+    }
+
     /// The smallest group that includes a member.
     pub(crate) fn group_of(&self, node: &Node) -> Group {
-        let Some(site) = self.site_of(node) else { return Group::All };
-        if self.site.as_ref() != Some(&site) {
-            let index = self.failover.iter().position(|other| *other == site);
+        self.group_of_tags(node.tags.get(SITE_TAG), node.tags.get(ZONE_TAG))
+    }
+
+    /// Like [`Self::group_of`], for the values of a member's tags `site` and `zone`.
+    pub(crate) fn group_of_tags(&self, site: Option<&str>, zone: Option<&str>) -> Group {
+        let Some(site) = self.site_of_tag(site) else { return Group::All };
+        let site: &str = &site;
+        if self.site.as_deref() != Some(site) {
+            let index = self.failover.iter().position(|other| other == site);
             return index.map_or(Group::All, Group::Failover);
         }
 
-        match (&self.zone, node.tags.get(ZONE_TAG)) {
+        match (&self.zone, zone) {
             (Some(own), Some(zone)) if zone.eq_ignore_ascii_case(own) => Group::Zone,
             _ => Group::Site,
         }
@@ -84,9 +116,15 @@ impl Locality {
     /// The first group that has enough instances, or else [`Group::All`]. The argument has the member of each instance
     /// that is in service. Unreachable members do not count.
     pub(crate) fn group_in_use<'a>(&self, in_service: impl IntoIterator<Item = &'a Node>) -> Group {
+        let reachable = in_service.into_iter().filter(|node| node.outage.is_none());
+        self.first_sufficient(reachable.map(|node| self.group_of(node)))
+    }
+
+    /// Like [`Self::group_in_use`], for the smallest group of each instance that counts.
+    pub(crate) fn first_sufficient(&self, groups: impl IntoIterator<Item = Group>) -> Group {
         let mut counts = BTreeMap::<Group, usize>::new();
-        for node in in_service.into_iter().filter(|node| node.outage.is_none()) {
-            *counts.entry(self.group_of(node)).or_default() += 1;
+        for group in groups {
+            *counts.entry(group).or_default() += 1;
         }
 
         let mut total = 0;
@@ -116,5 +154,64 @@ impl Locality {
             let group = in_use.get(&instance.service.lower_name());
             group.is_none_or(|group| self.group_of(instance.node) <= *group)
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Locality;
+    use crate::model::testing::{catalog_with_outages, locality};
+
+    const MEMBERS: [&str; 6] = [
+        "a 10.0.0.1 alive site=ams zone=Z1 | web 80",
+        "b 10.0.0.2 alive site=AMS zone=z2 | web 80",
+        "c 10.0.0.3 alive site=fra zone=z1 | web 80",
+        "d 10.0.0.4 alive site=lon | web 80",
+        "e 10.0.0.5 alive site=nyc | web 80",
+        "f 10.0.0.6 alive site=nyc | web 80",
+    ];
+
+    /// The members of the available local instances.
+    fn local(locality: Locality, members: &[impl AsRef<str>], unreachable: &[&str]) -> String {
+        let catalog = catalog_with_outages(members, unreachable).with_locality(locality.into());
+        let mut instances = catalog.local_instances(|_, _| true);
+        instances.retain(|instance| instance.is_available());
+        instances.iter().map(|instance| instance.node.name.as_str()).collect()
+    }
+
+    #[test]
+    fn answer_widens_as_instances_fail() {
+        let mut members = MEMBERS.map(String::from);
+        for (position, wanted) in ["a", "b", "c", "d", "ef", "f"].into_iter().enumerate() {
+            assert_eq!(local(locality(), &members, &[]), wanted);
+            members[position].push_str(" failing");
+        }
+    }
+
+    #[test]
+    fn group_needs_the_minimum_of_reachable_instances() {
+        let with_minimum = |minimum| Locality { minimum, ..locality() };
+
+        assert_eq!(local(with_minimum(2), &MEMBERS, &[]), "ab");
+        assert_eq!(local(with_minimum(2), &MEMBERS, &["a 1 silent"]), "bc");
+        assert_eq!(local(with_minimum(3), &MEMBERS, &["c 1 site"]), "abd");
+        assert_eq!(local(with_minimum(9), &MEMBERS, &[]), "abcdef");
+    }
+
+    #[test]
+    fn each_service_has_its_own_group() {
+        let members = ["a 10.0.0.1 alive | web 80", "b 10.0.0.2 alive site=fra | db 1 | web 80"];
+        assert_eq!(local(locality(), &members, &[]), "ab");
+    }
+
+    #[test]
+    fn member_without_a_valid_site_is_in_the_own_one() {
+        let members = ["a 10.0.0.1 alive | web 80", "b 10.0.0.2 alive site=x.y | web 80", MEMBERS[2]];
+        assert_eq!(local(locality(), &members, &[]), "ab");
+    }
+
+    #[test]
+    fn all_members_are_local_without_a_site() {
+        assert_eq!(local(Locality::default(), &MEMBERS, &[]), "abcdef");
     }
 }

@@ -10,6 +10,7 @@ use serfdom_proto::swim::Rng;
 use serfdom_proto::wire::tags::encode_pairs;
 
 use super::catalog::Catalog;
+use super::locality::Locality;
 use super::node::Node;
 use super::outages::Outages;
 use super::service::announcement::Announcement;
@@ -45,6 +46,12 @@ pub(crate) fn catalog_with_outages(lines: &[impl AsRef<str>], unreachable: &[&st
         node
     });
     Catalog::of_nodes("a".into(), nodes, false)
+}
+
+/// The zone `z1` of the site `ams`, with failover to `fra` and `lon`.
+pub(crate) fn locality() -> Locality {
+    let failover = vec!["fra".into(), "lon".into()];
+    Locality { site: Some("ams".into()), zone: Some("z1".into()), failover, minimum: 1 }
 }
 
 /// Creates a node from a line for [`member`], followed by ` | SERVICE` for each of its services; see [`service`].

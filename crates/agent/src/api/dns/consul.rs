@@ -9,6 +9,7 @@ use super::host::{ADDRESS_LABEL, Host, Naming};
 use super::index::HostId;
 use super::lookup::{Lookup, Order, find_node, lookup};
 use super::zone::{ConsulDomain, NAME_SERVER, Zone};
+use crate::model::node::Node;
 
 /// Finds a name like [`lookup`], and Consul's names too if the zone has them. The native domain may be `consul`, or lie
 /// below it. Consul's names then come first, and the native names fill the rest.
@@ -28,45 +29,64 @@ pub(super) fn lookup_in_all_domains<'a>(zone: &Zone, labels: &[&'a str]) -> Resu
 
 /// Finds the labels before `consul`. If they do not exist, no longer name does (RFC 8020).
 fn find_in_domain<'a>(zone: &Zone, domain: &ConsulDomain, labels: &[&str]) -> Result<Lookup<'a>, OptRcode> {
+    let own_site = zone.catalog.locality().site.as_deref();
+
+    // A datacenter may have the name of a kind, such as `service`.
     match labels {
         [] => Ok(Lookup::Apex),
         [NAME_SERVER] => Ok(Lookup::NameServer),
         [datacenter] if *datacenter == domain.datacenter => Ok(Lookup::Parent),
-        // A datacenter may have the name of a kind, such as `service`.
-        [before @ .., datacenter] if *datacenter == domain.datacenter => match find(zone, before) {
-            Err(OptRcode::NXDOMAIN) => find(zone, labels),
+        [before @ .., datacenter] if *datacenter == domain.datacenter => match find(zone, before, own_site) {
+            Err(OptRcode::NXDOMAIN) => find(zone, labels, own_site),
             found => found,
         },
-        _ => find(zone, labels),
+        [before @ .., last] => match find(zone, labels, own_site) {
+            Err(OptRcode::NXDOMAIN) if own_site.is_some() => find_in_site(zone, before, last),
+            found => found,
+        },
     }
 }
 
-/// Finds the labels before the datacenter.
-fn find<'a>(zone: &Zone, labels: &[&str]) -> Result<Lookup<'a>, OptRcode> {
+/// Finds the labels before the name of a site. As in Consul, an unknown datacenter has no names.
+fn find_in_site<'a>(zone: &Zone, labels: &[&str], site: &str) -> Result<Lookup<'a>, OptRcode> {
+    let exists = zone.catalog.nodes().any(|node| is_in(zone, node, Some(site)));
+    if !exists {
+        return Err(if zone.catalog.awaits_join() { OptRcode::SERVFAIL } else { OptRcode::NXDOMAIN });
+    }
+
+    if labels.is_empty() { Ok(Lookup::Parent) } else { find(zone, labels, Some(site)) }
+}
+
+/// Finds the labels before the datacenter. Here and below, `site` is `None` if the agent has no site.
+fn find<'a>(zone: &Zone, labels: &[&str], site: Option<&str>) -> Result<Lookup<'a>, OptRcode> {
     match labels {
-        ["node" | "service" | ADDRESS_LABEL] => Ok(Lookup::Parent),
-        [name @ .., "node"] => match find_member(zone, name) {
+        ["node" | "service" | "query" | ADDRESS_LABEL] => Ok(Lookup::Parent),
+        [name @ .., "node"] => match find_member(zone, name, site) {
             Some(found) => Ok(found),
             None if zone.catalog.awaits_join() => Err(OptRcode::SERVFAIL),
             None => Err(OptRcode::NXDOMAIN),
         },
         [label, ADDRESS_LABEL] => parse_address(label).map(Lookup::Address).ok_or(OptRcode::NXDOMAIN),
-        [before @ .., "service"] => find_service(zone, before),
+        [before @ .., "service"] => find_service(zone, before, site),
+        [before @ .., "query"] => find_query(zone, before, site),
         // RFC 2782 has no label `service`.
-        [.., last] if last.starts_with('_') => find_service(zone, labels),
+        [.., last] if last.starts_with('_') => find_service(zone, labels, site),
         _ => Err(OptRcode::NXDOMAIN),
     }
 }
 
 /// A failed member keeps its address, as in Consul. The indexes have only live members, so a miss searches the catalog.
-fn find_member<'a>(zone: &Zone, labels: &[&str]) -> Option<Lookup<'a>> {
-    let mut found = find_node(zone, labels, Naming::Consul);
+fn find_member<'a>(zone: &Zone, labels: &[&str], site: Option<&str>) -> Option<Lookup<'a>> {
+    let mut found = match find_node(zone, labels, Naming::Consul) {
+        Some(Lookup::Hosts { hosts, .. }) => of_hosts(zone, hosts, site),
+        other => other,
+    };
     if matches!(found, Some(Lookup::Hosts { .. })) {
         return found;
     }
 
     let name = labels.join(".");
-    for node in zone.catalog.nodes().filter(|node| node.status == Status::Failed) {
+    for node in zone.catalog.nodes().filter(|node| node.status == Status::Failed && is_in(zone, node, site)) {
         let hostname = &node.hostname;
         if hostname.eq_ignore_ascii_case(&name) {
             return Some(Lookup::Address(node.ip));
@@ -79,30 +99,52 @@ fn find_member<'a>(zone: &Zone, labels: &[&str]) -> Option<Lookup<'a>> {
 }
 
 /// Finds `[TAG.]NAME` or `_NAME._TAG`.
-fn find_service<'a>(zone: &Zone, labels: &[&str]) -> Result<Lookup<'a>, OptRcode> {
-    // NXDOMAIN or a short list would make a proxy drop its servers while its agent restarts.
-    if !zone.catalog.is_complete() {
-        return Err(OptRcode::SERVFAIL);
-    }
+fn find_service<'a>(zone: &Zone, labels: &[&str], site: Option<&str>) -> Result<Lookup<'a>, OptRcode> {
+    require_services(zone)?;
 
     let found = match labels {
         // Finding out whether a service has this tag would take a look at each.
         [tag] if tag.starts_with('_') => Some(Lookup::Parent),
         [name, tag] if name.starts_with('_') && tag.starts_with('_') => match &tag[1..] {
-            "tcp" => all_instances(zone, &name[1..]),
-            tag => of_hosts(zone.indexes.by_service_tag.get(&name[1..], tag).to_vec()),
+            "tcp" => of_hosts(zone, all_instances(zone, &name[1..]), site),
+            tag => of_hosts(zone, zone.indexes.by_service_tag.get(&name[1..], tag).to_vec(), site),
         },
-        [name] => all_instances(zone, name),
-        [tag @ .., name] => with_tag(zone, name, &tag.join(".")),
+        [name] => of_hosts(zone, all_instances(zone, name), site),
+        [tag @ .., name] => with_tag(zone, name, &tag.join("."), site),
         [] => None,
     };
     found.ok_or(OptRcode::NXDOMAIN)
 }
 
-fn all_instances<'a>(zone: &Zone, name: &str) -> Option<Lookup<'a>> {
+/// Finds `NAME` or `_NAME._tcp`: the local instances of a service. The failover of another site is unknown, so its name
+/// stands for its own instances.
+fn find_query<'a>(zone: &Zone, labels: &[&str], site: Option<&str>) -> Result<Lookup<'a>, OptRcode> {
+    require_services(zone)?;
+
+    let hosts = match labels {
+        ["_tcp"] => return Ok(Lookup::Parent),
+        [name, "_tcp"] if name.starts_with('_') => all_instances(zone, &name[1..]),
+        [name] => all_instances(zone, name),
+        _ => return Err(OptRcode::NXDOMAIN),
+    };
+
+    let found = if site == zone.catalog.locality().site.as_deref() {
+        Lookup::local(zone, hosts, Order::Random, Naming::Consul)
+    } else {
+        of_hosts(zone, hosts, site)
+    };
+    found.ok_or(OptRcode::NXDOMAIN)
+}
+
+/// NXDOMAIN or a short list would make a proxy drop its servers while its agent restarts.
+fn require_services(zone: &Zone) -> Result<(), OptRcode> {
+    if zone.catalog.is_complete() { Ok(()) } else { Err(OptRcode::SERVFAIL) }
+}
+
+fn all_instances(zone: &Zone, name: &str) -> Vec<HostId> {
     let mut hosts = zone.indexes.by_service.get(name).to_vec();
     hosts.retain(|&id| is_instance(zone.host(id)));
-    of_hosts(hosts)
+    hosts
 }
 
 /// The index also has members with the tag `service` alone. Consul's catalog lists only members that have a port too.
@@ -111,9 +153,9 @@ fn is_instance(host: &Host) -> bool {
 }
 
 /// A tag may have dots. Its last labels are then a name without records.
-fn with_tag<'a>(zone: &Zone, name: &str, tag: &str) -> Option<Lookup<'a>> {
+fn with_tag<'a>(zone: &Zone, name: &str, tag: &str, site: Option<&str>) -> Option<Lookup<'a>> {
     let by_tag = &zone.indexes.by_service_tag;
-    if let Some(found) = of_hosts(by_tag.get(name, tag).to_vec()) {
+    if let Some(found) = of_hosts(zone, by_tag.get(name, tag).to_vec(), site) {
         return Some(found);
     }
 
@@ -121,8 +163,16 @@ fn with_tag<'a>(zone: &Zone, name: &str, tag: &str) -> Option<Lookup<'a>> {
     by_tag.seconds(name).any(|other| other.ends_with(&ending)).then_some(Lookup::Parent)
 }
 
-fn of_hosts<'a>(hosts: Vec<HostId>) -> Option<Lookup<'a>> {
+/// Those of the hosts that are in a site.
+fn of_hosts<'a>(zone: &Zone, mut hosts: Vec<HostId>, site: Option<&str>) -> Option<Lookup<'a>> {
+    if site.is_some() {
+        hosts.retain(|&id| is_in(zone, &zone.host(id).node, site));
+    }
     Lookup::of(hosts, Order::Random, Naming::Consul)
+}
+
+fn is_in(zone: &Zone, node: &Node, site: Option<&str>) -> bool {
+    site.is_none_or(|site| zone.catalog.locality().is_in_site(node, site))
 }
 
 /// The reverse of [`address_label`](super::host::address_label).

@@ -6,7 +6,8 @@ use domain::base::iana::OptRcode;
 
 use super::host::{ADDRESS_LABEL, Naming};
 use super::index::{HostId, intersect};
-use super::zone::{NAME_SERVER, Zone};
+use super::zone::{LOCAL, NAME_SERVER, Zone};
+use crate::model::locality::Group;
 use crate::model::service::SERVICE_TAG;
 
 /// What a name stands for.
@@ -22,8 +23,9 @@ pub(super) enum Lookup<'a> {
     Address(IpAddr),
     /// The members with the address of a reverse name.
     Reverse(Vec<HostId>),
-    /// At least one host. `port_name` is empty unless the name begins with `_NAME._tcp` or `_NAME._udp`.
-    Hosts { hosts: Vec<HostId>, port_name: &'a str, order: Order, naming: Naming },
+    /// At least one host. `port_name` is empty unless the name begins with `_NAME._tcp` or `_NAME._udp`. The guard
+    /// applies to all hosts, and the answer has those in `group`.
+    Hosts { hosts: Vec<HostId>, port_name: &'a str, order: Order, naming: Naming, group: Group },
 }
 
 /// The order of the hosts in an answer.
@@ -36,7 +38,18 @@ pub(super) enum Order {
 impl Lookup<'_> {
     /// `None` without a host.
     pub(super) fn of(hosts: Vec<HostId>, order: Order, naming: Naming) -> Option<Self> {
-        if hosts.is_empty() { None } else { Some(Self::Hosts { hosts, port_name: "", order, naming }) }
+        Self::in_group(hosts, order, naming, Group::All)
+    }
+
+    /// Like [`Self::of`], for the local ones of these hosts. The group is the same for all types of records.
+    pub(super) fn local(zone: &Zone, hosts: Vec<HostId>, order: Order, naming: Naming) -> Option<Self> {
+        let nodes = hosts.iter().map(|&id| &*zone.host(id).node);
+        let group = zone.catalog.locality().group_in_use(nodes);
+        Self::in_group(hosts, order, naming, group)
+    }
+
+    fn in_group(hosts: Vec<HostId>, order: Order, naming: Naming, group: Group) -> Option<Self> {
+        if hosts.is_empty() { None } else { Some(Self::Hosts { hosts, port_name: "", order, naming, group }) }
     }
 }
 
@@ -81,7 +94,9 @@ fn find_with_port<'a>(zone: &Zone, labels: &[&str], port_name: &'a str) -> Optio
 
     match of_service.or_else(|| find(zone, labels))? {
         Lookup::Hosts { hosts, .. } if labels.last() == Some(&"node") && !is_available(zone, &hosts) => None,
-        Lookup::Hosts { hosts, order, naming, .. } => Some(Lookup::Hosts { hosts, port_name, order, naming }),
+        Lookup::Hosts { hosts, order, naming, group, .. } => {
+            Some(Lookup::Hosts { hosts, port_name, order, naming, group })
+        }
         other => Some(other),
     }
 }
@@ -128,8 +143,28 @@ fn split_at_service<'l, 'a>(labels: &'l [&'a str]) -> Option<(&'l [&'a str], &'l
     Some((&labels[..key], &labels[key + 1..]))
 }
 
-/// Finds `[nearest.][TAG.][VALUE.KEY.]...` before `NAME.service`. The pairs, also those after it, are tags of the members.
+/// Finds the labels before `NAME.service`. A tag `local` takes precedence over the local instances.
 fn find_service<'a>(zone: &Zone, name: &str, labels: &[&str], pairs_after: &[&str]) -> Option<Lookup<'a>> {
+    let found = find_instances(zone, name, labels, pairs_after);
+    let (outer_order, rest) = match labels {
+        [LOCAL, rest @ ..] => (None, rest),
+        ["nearest", LOCAL, rest @ ..] => (Some(Order::NearestFirst), rest),
+        _ => return found,
+    };
+    if matches!(found, Some(Lookup::Hosts { .. })) || !zone.indexes.with_tag_local.get(name).is_empty() {
+        return found;
+    }
+
+    match find_instances(zone, name, rest, pairs_after) {
+        Some(Lookup::Hosts { hosts, order, naming, .. }) => {
+            Lookup::local(zone, hosts, outer_order.unwrap_or(order), naming)
+        }
+        _ => found,
+    }
+}
+
+/// Finds `[nearest.][TAG.][VALUE.KEY.]...` before `NAME.service`. The pairs, also those after it, are tags of the members.
+fn find_instances<'a>(zone: &Zone, name: &str, labels: &[&str], pairs_after: &[&str]) -> Option<Lookup<'a>> {
     let indexes = &zone.indexes;
     let select =
         |hosts: &[HostId], pairs: &[&str]| on_members_with(zone, hosts, &[pairs, pairs_after].concat());

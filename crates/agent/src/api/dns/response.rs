@@ -208,10 +208,10 @@ impl<'z> Response<'z> {
             Lookup::Parent => Ok(()),
             Lookup::Reverse(hosts) if [Rtype::PTR, Rtype::ANY].contains(&rtype) => self.push_names(&hosts),
             Lookup::Reverse(_) => return OptRcode::REFUSED,
-            Lookup::Hosts { mut hosts, port_name, order, naming } => {
+            Lookup::Hosts { mut hosts, port_name, order, naming, group } => {
                 // A name has one CNAME record at most, and no addresses beside it (RFC 2181, section 10.1).
                 let is_alias = [Rtype::A, Rtype::AAAA, Rtype::CNAME, Rtype::ANY].contains(&rtype)
-                    && self.zone.have_host_names(&hosts);
+                    && self.zone.have_host_names(&hosts, group);
                 match rtype {
                     _ if is_alias => {}
                     Rtype::ANY => self.zone.retain_with_ip(&mut hosts),
@@ -220,6 +220,7 @@ impl<'z> Response<'z> {
                     _ => {}
                 }
                 self.zone.withdraw_unreachable(&mut hosts, (rtype == Rtype::SRV).then_some(port_name));
+                self.zone.retain_group(&mut hosts, group);
 
                 let ordered: Hosts<'_> = match order {
                     Order::NearestFirst => &mut self.zone.in_order(&hosts, by_distance()),

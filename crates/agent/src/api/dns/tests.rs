@@ -2,6 +2,7 @@
 
 mod consul;
 mod services;
+mod sites;
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

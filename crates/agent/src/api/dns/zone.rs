@@ -9,12 +9,15 @@ use domain::base::Name;
 use super::host::{ADDRESS_LABEL, Host, Names, Port, address_label};
 use super::index::{Edit, HostId, HostList, Index, PairIndex};
 use crate::model::catalog::{Catalog, RoundTrips, Slot, round_trip};
+use crate::model::locality::Group;
 use crate::model::node::{Node, is_unchanged};
 use crate::model::outages::withdrawn;
 use crate::model::service::{SERVICE_TAG, Service, WEIGHT_DEFAULT};
 
 /// The label of the name server below the domain.
 pub(super) const NAME_SERVER: &str = "ns";
+/// The label for the local instances of a service.
+pub(super) const LOCAL: &str = "local";
 /// The domain of Consul's names.
 const CONSUL: &str = "consul";
 /// The members of one step. A step then takes about a millisecond.
@@ -45,7 +48,7 @@ pub(super) struct Domain {
 /// The domain `consul`.
 pub(super) struct ConsulDomain {
     pub(super) domain: Domain,
-    /// In lower case.
+    /// The name of the agent's own site in this domain, in lower case.
     pub(super) datacenter: String,
 }
 
@@ -68,6 +71,8 @@ pub(super) struct Indexes {
     pub(super) by_service_tag: PairIndex,
     /// The instances that have an address of their own, by its label.
     pub(super) by_address: Index<String>,
+    /// The members by the names of their services that have the tag `local`, whether these are in service or not.
+    pub(super) with_tag_local: Index<String>,
 }
 
 /// Numbers of hosts. They often show that a query needs no look at each host.
@@ -198,7 +203,7 @@ impl Zone {
 
     /// Adds a member and its instances, unless its name does not fit into a DNS name.
     fn add_hosts(&mut self, node: &Arc<Node>) -> Vec<HostId> {
-        let Some(names) = self.names_below(&node.hostname.to_ascii_lowercase(), "node") else {
+        let Some(names) = self.names_below(node, &node.hostname.to_ascii_lowercase(), "node") else {
             return Vec::new();
         };
         let member = Host {
@@ -244,17 +249,21 @@ impl Zone {
         }
         let Some(ip) = service.address else { return Some(member.names.clone()) };
 
-        let mut names = self.names_below(&address_label(ip), ADDRESS_LABEL)?;
+        let mut names = self.names_below(&member.node, &address_label(ip), ADDRESS_LABEL)?;
         if ip == member.node.ip {
             names.native = member.names.native.clone();
         }
         Some(names)
     }
 
-    fn names_below(&self, name: &str, kind: &str) -> Option<Names> {
+    fn names_below(&self, node: &Node, name: &str, kind: &str) -> Option<Names> {
         let parse = |text: String| text.parse::<Name<Vec<u8>>>().ok().map(Arc::new);
-        let in_consul =
-            |domain: &ConsulDomain| parse(format!("{name}.{kind}.{}.{CONSUL}", domain.datacenter));
+        let in_consul = |domain: &ConsulDomain| {
+            let locality = self.catalog.locality();
+            let other_site = locality.site_of(node).filter(|site| locality.site.as_ref() != Some(site));
+            let datacenter = other_site.as_ref().unwrap_or(&domain.datacenter);
+            parse(format!("{name}.{kind}.{datacenter}.{CONSUL}"))
+        };
 
         let native = parse(format!("{name}.{kind}.{}", self.domain.apex))?;
         let consul = self.consul.as_ref().and_then(in_consul).unwrap_or_else(|| native.clone());
@@ -298,9 +307,19 @@ impl Zone {
         }
     }
 
-    /// Whether the addresses of all of these hosts are host names.
-    pub(super) fn have_host_names(&self, hosts: &[HostId]) -> bool {
-        hosts.iter().all(|&id| self.host(id).ip.is_none())
+    /// Whether the addresses of all of these hosts that are in a group are host names.
+    pub(super) fn have_host_names(&self, hosts: &[HostId], group: Group) -> bool {
+        hosts.iter().all(|&id| self.host(id).ip.is_none() || !self.is_in_group(id, group))
+    }
+
+    pub(super) fn retain_group(&self, hosts: &mut Vec<HostId>, group: Group) {
+        if group != Group::All {
+            hosts.retain(|&id| self.is_in_group(id, group));
+        }
+    }
+
+    fn is_in_group(&self, id: HostId, group: Group) -> bool {
+        self.catalog.locality().group_of(&self.host(id).node) <= group
     }
 
     /// Keeps the hosts that have an IP address.
@@ -392,6 +411,9 @@ impl Indexes {
         }
         self.by_name.edit(edit, hostname, id);
         self.by_ip.edit(edit, node.ip, id);
+        for service in node.services.iter().filter(|service| service.has_tag(LOCAL)) {
+            self.with_tag_local.edit(edit, service.lower_name(), id);
+        }
         if !node.is_available() {
             return;
         }
