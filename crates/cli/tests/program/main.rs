@@ -8,6 +8,7 @@ mod client_limits;
 mod configuration;
 mod consul_catalog;
 mod consul_register;
+mod consul_sites;
 mod deprecated;
 mod drains;
 mod event_handlers;

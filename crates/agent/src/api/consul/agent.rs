@@ -65,13 +65,18 @@ async fn describe_self(cx: Context) -> ApiResult {
 }
 
 /// Like `serf members`, this is the list that the agent has at the moment, also before it has joined.
+/// As in Consul, it has only the own datacenter, whatever `dc` is.
 async fn list_members(cx: Context) -> ApiResult {
     if cx.flag("wan")? {
         return Err(not_implemented("Serfdom has no WAN pool, because it has no servers; ask without 'wan'"));
     }
 
+    let own_site = cx.api.datacenter.site();
+    let is_own = |member: &Member| own_site.is_none_or(|own| member.site().is_none_or(|site| site == own));
+
     let members = cx.core().members();
-    let objects: Vec<_> = members.iter().map(|member| MemberObject::new(member, cx.datacenter())).collect();
+    let listed = members.iter().filter(|member| is_own(member));
+    let objects: Vec<_> = listed.map(|member| MemberObject::new(member, cx.datacenter())).collect();
     Ok(cx.json(&objects))
 }
 

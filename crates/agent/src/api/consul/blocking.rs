@@ -246,7 +246,8 @@ fn wait(cx: &Context) -> ApiResult<Duration> {
     Ok(wait + wait / JITTER_SHARE * random / u32::from(u16::MAX))
 }
 
-fn indexed(index: u64, answer: Answer) -> Response {
+/// The response with the headers that Consul's clients read.
+pub(super) fn indexed(index: u64, answer: Answer) -> Response {
     let mut response = answer.into_response();
     let headers = response.headers_mut();
     headers.insert("x-consul-index", index.into());

@@ -35,18 +35,18 @@ pub(super) fn definitions(instances: &[Instance<'_>]) -> Answer {
 
 pub(super) fn service(view: &View<'_>, name: &str) -> Answer {
     let instances = view.instances(|service| service.has_name(name));
-    let entries = instances.iter().map(|it| FlatEntry::new(it.node, it.service, &view.options.datacenter));
+    let entries = instances.iter().map(|it| FlatEntry::new(it.node, it.service, view.datacenter()));
     view.answer(&entries.collect::<Vec<_>>())
 }
 
 pub(super) fn nodes(view: &View<'_>) -> Answer {
-    let nodes = view.nodes().into_iter().map(|node| NodeObject::new(node, &view.options.datacenter));
+    let nodes = view.nodes().into_iter().map(|node| NodeObject::new(node, view.datacenter()));
     view.answer(&nodes.collect::<Vec<_>>())
 }
 
 pub(super) fn node(view: &View<'_>, name: &str) -> Answer {
     view.answer(&view.node(name).map(|node| NodeWithServices {
-        node: NodeObject::new(node, &view.options.datacenter),
+        node: NodeObject::new(node, view.datacenter()),
         services: node.services.iter().map(|it| (it.id.as_str(), ServiceObject::new(it))).collect(),
     }))
 }

@@ -14,17 +14,29 @@ use super::catalog::definitions;
 use super::objects::{CheckObject, NodeObject, ServiceObject, node_checks, service_checks};
 use super::selection::View;
 use crate::config::consul::status::ConsulStatus::{self, Critical, Passing};
-use crate::model::catalog::Catalog;
 use crate::model::instance::Instance;
 use crate::model::node::Node;
 use crate::model::outages::withdrawn;
+use crate::model::selection::Errors;
 
+/// An instance with its node and all its checks.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Entry<'a> {
+pub(super) struct Entry<'a> {
     node: NodeObject<'a>,
     service: ServiceObject<'a>,
     checks: Vec<CheckObject<'a>>,
+}
+
+impl<'a> Entry<'a> {
+    pub(super) fn new(instance: Instance<'a>, datacenter: &'a str, errors: Errors) -> Self {
+        let Instance { node, service, .. } = instance;
+        let mut checks = node_checks(node, errors);
+        checks.push(serf_health(node, instance.is_available()));
+        checks.extend(service_checks(&node.name, service, errors));
+
+        Self { node: NodeObject::new(node, datacenter), service: ServiceObject::new(service), checks }
+    }
 }
 
 pub(super) fn service(view: &View<'_>, name: &str) -> Answer {
@@ -35,14 +47,9 @@ pub(super) fn service(view: &View<'_>, name: &str) -> Answer {
 
     let mut entries = Vec::with_capacity(instances.len());
     for instance in instances {
-        let Instance { node, service, .. } = instance;
-        let mut checks = node_checks(node, view.errors());
-        checks.push(serf_health(node, instance.is_available()));
-        checks.extend(service_checks(&node.name, service, view.errors()));
-
-        if !is_passing_only || checks.iter().all(|check| check.status == Passing) {
-            let node = NodeObject::new(node, &view.options.datacenter);
-            entries.push(Entry { node, service: ServiceObject::new(service), checks });
+        let entry = Entry::new(instance, view.datacenter(), view.errors());
+        if !is_passing_only || entry.checks.iter().all(|check| check.status == Passing) {
+            entries.push(entry);
         }
     }
     view.answer(&entries)
@@ -70,7 +77,7 @@ pub(super) fn node(view: &View<'_>, name: &str) -> Answer {
 /// The checks of these members and of their services.
 fn all_checks<'a>(view: &View<'a>, nodes: Vec<&'a Node>) -> Vec<CheckObject<'a>> {
     let has_outage = nodes.iter().any(|node| node.outage.is_some());
-    let kept = if has_outage { kept_members(view.catalog) } else { HashMap::new() };
+    let kept = if has_outage { kept_members(view) } else { HashMap::new() };
 
     let mut checks = Vec::new();
     for node in nodes {
@@ -90,16 +97,17 @@ fn all_checks<'a>(view: &View<'a>, nodes: Vec<&'a Node>) -> Vec<CheckObject<'a>>
 
 /// The unreachable members that the guard keeps, each with the IDs of its kept instances. A client that reads lists of
 /// checks drops all instances of a critical member, so one kept instance keeps its member.
-fn kept_members(catalog: &Catalog) -> HashMap<&Name, Vec<&str>> {
+fn kept_members<'a>(view: &View<'a>) -> HashMap<&'a Name, Vec<&'a str>> {
+    let catalog = view.catalog;
     let mut kept = HashMap::<_, Vec<_>>::new();
-    for instance in catalog.instances(|_, _| true) {
+    for instance in catalog.instances(|node, _| view.includes(node)) {
         if instance.node.outage.is_some() && instance.is_available() {
             kept.entry(&instance.node.id).or_default().push(instance.service.id.as_str());
         }
     }
 
-    // For a member without instances in service, the selection is the cluster.
-    let alive = || catalog.nodes().filter(|node| node.is_alive());
+    // For a member without instances in service, the selection is the datacenter.
+    let alive = || catalog.nodes().filter(|node| node.is_alive() && view.includes(node));
     let withdrawn = withdrawn(alive().map(|node| (&node.id, node.rank())));
     for node in alive().filter(|node| node.outage.is_some() && !withdrawn.contains(&node.id)) {
         if !Instance::all_of(node).any(|instance| instance.is_in_service()) {

@@ -4,11 +4,13 @@
 mod agent;
 mod blocking;
 mod catalog;
+mod datacenter;
 mod error;
 mod health;
 mod index;
 mod kv;
 mod objects;
+mod query;
 mod refusals;
 mod register;
 mod request;
@@ -23,6 +25,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 use self::blocking::Results;
+use self::datacenter::Datacenter;
 use super::connection_limit::{ConnectionLimit, Limits};
 use super::http::{BoundListener, HttpServer};
 use super::listen_error::ListenError;
@@ -38,7 +41,8 @@ const QUERIES_EXPECTED: usize = 5_000;
 
 /// What all requests share.
 struct Api {
-    datacenter: Arc<str>,
+    /// The agent's own datacenter.
+    datacenter: Datacenter,
     listener: SocketAddr,
     results: AllResults,
     /// Each open blocking query holds a permit.
@@ -71,8 +75,9 @@ pub(crate) fn start(core: Arc<Core>, bound: BoundListener, token: &str, datacent
         );
     }
 
+    let locality = core.catalog().locality();
     let api = Api {
-        datacenter: datacenter.into(),
+        datacenter: Datacenter::new(datacenter, locality.site.as_deref()),
         listener: bound.address(),
         results: AllResults::default(),
         open_queries: Semaphore::new(queries_max),

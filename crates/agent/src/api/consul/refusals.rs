@@ -18,7 +18,8 @@ const NO_ACLS: &str =
 const NO_MESH: &str = "Serfdom has no service mesh, because it has no servers to issue certificates; \
     find instances through /v1/health/service";
 const NO_QUERIES: &str = "Serfdom has no prepared queries, because it has no servers to keep them; \
-    use /v1/health/service with 'tag', 'passing' and 'near'";
+    use /v1/health/service with 'tag', 'passing' and 'near', \
+    or set 'site' and use /v1/query/SERVICE/execute";
 const NO_CATALOG_WRITES: &str = "Serfdom has no central catalog to write to, because each agent announces its own \
     services; use /v1/agent/service/register and /v1/agent/service/deregister, with 'Address' for an external service";
 const NO_SERVERS: &str = "Serfdom has no servers and no Raft to operate; use 'serf members' and 'serf keys'";

@@ -4,11 +4,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
+use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
+use serfdom::proto::serf::Readiness;
 
+use super::datacenter::{self, Datacenter};
 use super::error::{ApiError, ApiResult, bad_request, server_error};
 use super::index::Answer;
 use super::{AllResults, Api};
@@ -49,8 +52,18 @@ impl Context {
         self.client.shared_core()
     }
 
+    /// The name of the agent's own datacenter.
     pub(super) fn datacenter(&self) -> &str {
-        &self.api.datacenter
+        self.api.datacenter.name()
+    }
+
+    /// The datacenter in the parameter `dc`, or else the agent's own.
+    pub(super) fn requested_datacenter(&self) -> Datacenter {
+        let own = &self.api.datacenter;
+        match self.value("dc") {
+            None | Some("") => own.clone(),
+            Some(name) => datacenter::by_name(own, name),
+        }
     }
 
     /// The address of this API.
@@ -119,14 +132,64 @@ impl Context {
         if self.has("stale") && self.has("consistent") {
             return Err(bad_request("'stale' and 'consistent' exclude each other; remove one"));
         }
+        Ok(())
+    }
 
-        let own = self.datacenter();
-        match self.values("dc").find(|name| !name.is_empty() && !name.eq_ignore_ascii_case(own)) {
-            Some(other) => Err(server_error(format!(
-                "no path to datacenter '{}'; this agent serves only '{own}', its setting 'consul_datacenter'",
-                logged_name(other.as_bytes())
+    /// Refuses a request for another datacenter, unless it only reads, and the datacenter is a site of the cluster.
+    pub(super) async fn check_datacenter(&self, operation: Operation) -> ApiResult<()> {
+        let own = &self.api.datacenter;
+        let Some(name) = self.values("dc").find(|name| !name.is_empty() && !own.is_named(name)) else {
+            return Ok(());
+        };
+        let shown = logged_name(name.as_bytes());
+
+        if own.site().is_none() {
+            return Err(server_error(format!(
+                "no path to datacenter '{shown}'; this agent serves only '{}', its setting 'consul_datacenter'",
+                own.name()
+            )));
+        }
+
+        match operation {
+            Operation::Values => Err(server_error(format!(
+                "datacenter '{shown}' has no values of its own, because values are common to all sites; remove 'dc'"
             ))),
-            None => Ok(()),
+            Operation::Write => Err(server_error(format!(
+                "this agent cannot write to datacenter '{shown}'; remove 'dc', or send the request to an agent there"
+            ))),
+            Operation::Read => {
+                let catalog = self.core().catalog().complete(Readiness::HasMemberStates).await;
+                let catalog = catalog.map_err(server_error)?;
+                if datacenter::by_name(own, name).exists(&catalog) {
+                    return Ok(());
+                }
+
+                // The first words are Consul's.
+                Err(server_error(format!(
+                    "No path to datacenter '{shown}': no member is in that site; /v1/catalog/datacenters lists the sites"
+                )))
+            }
+        }
+    }
+}
+
+/// What a request does, as far as it matters for the parameter `dc`.
+#[derive(Clone, Copy)]
+pub(super) enum Operation {
+    /// It reads or writes shared values.
+    Values,
+    Read,
+    Write,
+}
+
+impl Operation {
+    pub(super) fn of(method: &Method, path: &str) -> Self {
+        if path == "/v1/kv" || path.starts_with("/v1/kv/") {
+            Self::Values
+        } else if method.is_safe() {
+            Self::Read
+        } else {
+            Self::Write
         }
     }
 }

@@ -11,8 +11,8 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
 
 use super::error::{ApiError, ApiResult, not_found};
-use super::request::Context;
-use super::{Api, agent, kv, refusals, register, source, status};
+use super::request::{Context, Operation};
+use super::{Api, agent, kv, query, refusals, register, source, status};
 use crate::api::http::connection::Client;
 use crate::api::http::routes::{URL_MAX, authorize, forbid_caching_and_sniffing, logged, url_too_long};
 
@@ -20,6 +20,8 @@ use crate::api::http::routes::{URL_MAX, authorize, forbid_caching_and_sniffing, 
 const BODY_MAX: usize = 128 << 10;
 
 pub(super) fn router(api: Arc<Api>) -> Router {
+    let queries = if api.datacenter.site().is_some() { query::routes() } else { Router::new() };
+
     Router::new()
         .merge(source::catalog_routes())
         .merge(source::health_routes())
@@ -27,6 +29,7 @@ pub(super) fn router(api: Arc<Api>) -> Router {
         .merge(register::routes())
         .merge(status::routes())
         .merge(kv::routes())
+        .merge(queries)
         .merge(refusals::routes())
         .fallback(unknown_path)
         .layer(from_fn(check_parameters))
@@ -40,6 +43,10 @@ async fn unknown_path(uri: Uri) -> ApiError {
 
 async fn check_parameters(cx: Context, request: Request, next: Next) -> ApiResult {
     cx.check_parameters()?;
+
+    let operation = Operation::of(request.method(), request.uri().path());
+    cx.check_datacenter(operation).await?;
+
     Ok(next.run(request).await)
 }
 

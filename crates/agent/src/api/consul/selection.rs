@@ -1,13 +1,13 @@
 //! The parameters that select and sort members and instances.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 use serfdom::{Serf, Status};
 
 use super::blocking::Answer;
+use super::datacenter::Datacenter;
 use super::error::{ApiError, ApiResult, bad_request};
 use super::objects::node_id;
 use super::request::Context;
@@ -20,7 +20,7 @@ use crate::model::service::Service;
 /// What a result depends on, besides its path and the catalog.
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct Options {
-    pub(super) datacenter: Arc<str>,
+    pub(super) datacenter: Datacenter,
     pub(super) is_passing_only: bool,
     /// The member from which distances count.
     pub(super) near: Option<String>,
@@ -39,7 +39,7 @@ impl Options {
         let near = cx.value("near").filter(|name| !name.is_empty());
 
         Ok(Self {
-            datacenter: cx.api.datacenter.clone(),
+            datacenter: cx.requested_datacenter(),
             is_passing_only: cx.flag("passing")?,
             near: near
                 .map(|name| if name == "_agent" { cx.core().name().to_string() } else { name.to_owned() }),
@@ -63,31 +63,51 @@ impl<'a> View<'a> {
         if self.options.has_errors { Errors::Included } else { Errors::Omitted }
     }
 
+    /// The name of the requested datacenter.
+    pub(super) fn datacenter(&self) -> &'a str {
+        self.options.datacenter.name()
+    }
+
+    /// Whether a member is in the requested datacenter.
+    pub(super) fn includes(&self, node: &Node) -> bool {
+        self.options.datacenter.includes(self.catalog, node)
+    }
+
     pub(super) fn answer(&self, value: &impl Serialize) -> Answer {
         Answer::json(value, self.options.is_pretty)
     }
 
     /// The selected members, in the order of the result.
     pub(super) fn nodes(&self) -> Vec<&'a Node> {
-        let mut nodes: Vec<_> = self.listed().filter(|node| self.has_meta(node)).collect();
+        let mut nodes: Vec<_> =
+            self.listed().filter(|node| self.includes(node) && self.has_meta(node)).collect();
         self.sort(&mut nodes, |node| node);
         nodes
     }
 
-    /// The member with this name or ID. Another case matches only if no member has exactly this name.
+    /// The member of the requested datacenter with this name or ID.
     pub(super) fn node(&self, name: &str) -> Option<&'a Node> {
+        self.node_in_any_site(name).filter(|node| self.includes(node))
+    }
+
+    /// Another case matches only if no member has exactly this name.
+    fn node_in_any_site(&self, name: &str) -> Option<&'a Node> {
         let is_similar = |node: &&Node| node.name.eq_ignore_ascii_case(name) || node_id(&node.id).is(name);
         self.listed().find(|node| node.name == name).or_else(|| self.listed().find(is_similar))
     }
 
     /// The selected instances, in the order of the result. The guard applies to this selection.
     pub(super) fn instances(&self, is_selected: impl Fn(&Service) -> bool) -> Vec<Instance<'a>> {
-        let has_tags = |service: &Service| self.options.tags.iter().all(|tag| service.has_tag(tag));
-        let mut instances = self
-            .catalog
-            .instances(|node, service| is_selected(service) && has_tags(service) && self.has_meta(node));
+        let mut instances = self.catalog.instances(|node, service| {
+            is_selected(service) && self.matches(node, service) && self.includes(node)
+        });
         self.sort(&mut instances, |instance| instance.node);
         instances
+    }
+
+    /// The local ones of the selected instances, sorted by member. They may be in any datacenter.
+    pub(super) fn local_instances(&self, is_selected: impl Fn(&Service) -> bool) -> Vec<Instance<'a>> {
+        self.catalog.local_instances(|node, service| is_selected(service) && self.matches(node, service))
     }
 
     /// A member that has left is in no result. A failed one stays.
@@ -95,13 +115,20 @@ impl<'a> View<'a> {
         self.catalog.nodes().filter(|node| node.status != Status::Left)
     }
 
+    /// Whether an instance has the requested tags and metadata.
+    fn matches(&self, node: &Node, service: &Service) -> bool {
+        self.options.tags.iter().all(|tag| service.has_tag(tag)) && self.has_meta(node)
+    }
+
     fn has_meta(&self, node: &Node) -> bool {
         self.options.node_meta.iter().all(|(key, value)| node.tags.get(key) == Some(value))
     }
 
     /// Sorts by the distance from `near`, if that member has a coordinate. Members without one come last.
-    fn sort<T>(&self, items: &mut [T], node_of: impl Fn(&T) -> &Node) {
-        let Some(origin) = self.options.near.as_ref().and_then(|name| self.node(name)) else { return };
+    pub(super) fn sort<T>(&self, items: &mut [T], node_of: impl Fn(&T) -> &Node) {
+        let Some(origin) = self.options.near.as_ref().and_then(|name| self.node_in_any_site(name)) else {
+            return;
+        };
         let mut coordinates: HashMap<_, _> = self.serf.coordinates().into_iter().collect();
         coordinates.extend(self.serf.coordinate().map(|own| (self.serf.name().clone(), own)));
         let Some(start) = coordinates.get(&origin.id) else { return };

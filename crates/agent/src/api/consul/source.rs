@@ -13,7 +13,7 @@ use super::blocking::{Answer, Source};
 use super::error::{ApiResult, server_error};
 use super::request::Context;
 use super::selection::{Options, View, missing_argument};
-use super::{catalog, health};
+use super::{catalog, datacenter, health};
 use crate::core::Core;
 use crate::model::catalog::Catalog;
 use crate::model::node::Node;
@@ -26,7 +26,7 @@ pub(super) fn catalog_routes() -> Router {
     let node = async |cx: Context, Path(name): Path<String>| Route::CatalogNode(name).read(&cx).await;
 
     Router::new()
-        .route("/v1/catalog/datacenters", get(async |cx: Context| cx.json(&[cx.datacenter()])))
+        .route("/v1/catalog/datacenters", get(list_datacenters))
         .route("/v1/catalog/services", get(async |cx: Context| Route::CatalogServices.read(&cx).await))
         .route("/v1/catalog/nodes", get(async |cx: Context| Route::CatalogNodes.read(&cx).await))
         .route("/v1/catalog/service/{*name}", get(service))
@@ -56,6 +56,16 @@ pub(super) fn health_routes() -> Router {
         .route("/v1/health/checks/", get(missing_argument))
         .route("/v1/health/state/", get(missing_argument))
         .route("/v1/health/node/", get(missing_argument))
+}
+
+async fn list_datacenters(cx: Context) -> ApiResult {
+    let own = &cx.api.datacenter;
+    if own.site().is_none() {
+        return Ok(cx.json(&[own.name()]));
+    }
+
+    let catalog = cx.core().catalog().complete(Readiness::HasMemberStates).await.map_err(server_error)?;
+    Ok(cx.json(&datacenter::names(own, &catalog)))
 }
 
 /// A route with the argument from its path. The names of services are in lower case.
