@@ -40,12 +40,17 @@ class Difference:
     reason: str
     erase: Callable[[str, Record, Record], None]
 
+    @classmethod
+    def of(cls, erase: Callable[[str, Record, Record], None]) -> "Difference":
+        return cls(erase.__doc__ or "", erase)
+
 
 DIFFERENCES: list[Difference] = []
 
 
-def difference(erase: Callable[[str, Record, Record], None]) -> None:
-    DIFFERENCES.append(Difference(erase.__doc__ or "", erase))
+def difference(erase: Callable[[str, Record, Record], None]) -> Callable[[str, Record, Record], None]:
+    DIFFERENCES.append(Difference.of(erase))
+    return erase
 
 
 # All accepted differences. The test fails if one of them does not occur.
@@ -145,10 +150,11 @@ def refusals(request: str, consul: Record, ours: Record) -> None:
 
 
 class Script:
-    """Sends requests to the first of two agents, and records the answers."""
+    """Sends requests to the first agent, and records the answers."""
 
-    def __init__(self, program: str) -> None:
-        self.agents = self.first, self.second = start_cluster(program, 2)
+    def __init__(self, agents: list[Agent]) -> None:
+        self.agents = agents
+        self.first, self.second = agents[:2]
         self.records: list[tuple[str, Record]] = []
 
     def send(self, method: str, path: str, body: object = None, agent: Agent | None = None) -> Answer:
@@ -420,7 +426,7 @@ def failed_member(s: Script) -> None:
 
 
 def play(program: str) -> list[tuple[str, Record]]:
-    script = Script(program)
+    script = Script(start_cluster(program, 2))
     for part in [empty_cluster, catalog, dns, statuses_and_maintenance, registration_forms, checks_that_the_agent_runs,
                  values, indexes, blocking, bad_input, refused, failed_member]:
         part(script)
@@ -440,11 +446,11 @@ def unequal(consul: Any, ours: Any, path: str = "") -> Iterator[str]:
         yield f"{path}: Consul {json.dumps(consul)[:300]}, Serfdom {json.dumps(ours)[:300]}"
 
 
-def compare(reference: list[tuple[str, Record]], subject: list[tuple[str, Record]]) -> None:
+def compare(reference: list[tuple[str, Record]], subject: list[tuple[str, Record]], differences: list[Difference]) -> None:
     faults = []
-    unused = {each.reason for each in DIFFERENCES}
+    unused = {each.reason for each in differences}
     for (request, consul), (_, ours) in zip(reference, subject, strict=True):
-        for each in DIFFERENCES:
+        for each in differences:
             before = set(unequal(consul, ours))
             each.erase(request, consul, ours)
             if before - set(unequal(consul, ours)):
@@ -453,12 +459,12 @@ def compare(reference: list[tuple[str, Record]], subject: list[tuple[str, Record
 
     assert not faults, "the answers differ:\n" + "\n".join(faults)
     assert not unused, f"these differences do not occur; remove them: {unused}"
-    print(f"ok: {len(reference)} answers are equal, apart from these differences:", *(each.reason for each in DIFFERENCES), sep="\n- ")
+    print(f"ok: {len(reference)} answers are equal, apart from these differences:", *(each.reason for each in differences), sep="\n- ")
 
 
 def test(serf: str) -> None:
     WebServer(1)
-    compare(play(shutil.which("consul")), play(serf))
+    compare(play(shutil.which("consul")), play(serf), DIFFERENCES)
 
 
 if __name__ == "__main__":
