@@ -74,7 +74,8 @@ impl LiveCatalog {
     /// Applies the settings of a reload. The site and the zone stay, because the node announces them.
     pub(crate) fn set_failover(&self, reloaded: &Locality) {
         let current = self.locality();
-        let locality = Locality { site: current.site.clone(), zone: current.zone.clone(), ..reloaded.clone() };
+        let locality =
+            Locality { site: current.site.clone(), zone: current.zone.clone(), ..reloaded.clone() };
         if locality == *current {
             return;
         }

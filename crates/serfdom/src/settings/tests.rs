@@ -136,7 +136,8 @@ fn keys_of_the_agent_are_ignored_but_their_typos_are_not() {
 
 #[test]
 fn site_and_zone_are_settings_of_the_node() {
-    let config = config_of(r#"{"site": "ams", "zone": "ams-2", "site_failover": ["fra"], "local_minimum": 2}"#);
+    let config =
+        config_of(r#"{"site": "ams", "zone": "ams-2", "site_failover": ["fra"], "local_minimum": 2}"#);
 
     assert_eq!((config.site.as_deref(), config.zone.as_deref()), (Some("ams"), Some("ams-2")));
     assert!(config.tags.is_empty());

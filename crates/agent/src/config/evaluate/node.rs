@@ -102,6 +102,7 @@ pub(super) fn validate_limits(collector: &mut Collector, mut node: serf::Config)
                 collector.report(Kind::Start, "node_name", error, "");
                 node.validate_node_names = false;
             }
+            ConfigError::SiteWithoutTags => return collector.report(Kind::Start, "site", error, ""),
             ConfigError::Zero(key) => return collector.report(Kind::Start, key, error, ""),
             error => return collector.report(Kind::Start, "gossip", error, ""),
         }

@@ -71,7 +71,8 @@ fn validate_name(collector: &mut Collector, key: &str, kind: &str, name: &str) -
         return true;
     }
 
-    let remedy = format!("use up to {LABEL_MAX} letters in lower case, digits, and inner '-' or '_', such as ams-2");
+    let remedy =
+        format!("use up to {LABEL_MAX} letters in lower case, digits, and inner '-' or '_', such as ams-2");
     collector.reject(key, format!("Invalid {kind} {name:?}"), &remedy);
     false
 }
