@@ -1,5 +1,5 @@
 //! The changes of instances from one catalog to the next. The work depends on the services that have changed, not on
-//! the size of the cluster.
+//! the size of the cluster. Only a selection of local instances reads all members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat_n;
@@ -12,8 +12,11 @@ use super::catalog::{Catalog, Slot};
 use super::instance::Instance;
 use super::node::Node;
 use super::outages::{Rank, withdrawn};
-use super::selection::{Errors, document, selects};
+use super::selection::{Errors, document, selected_instances, selects};
 use super::service::Service;
+
+/// The changes from one catalog to the next.
+pub(crate) type Changes = Box<dyn Iterator<Item = ChangeDocument> + Send>;
 
 /// Follows the selected instances through the versions of a catalog.
 pub(crate) struct ChangeTracker {
@@ -64,9 +67,28 @@ impl ChangeTracker {
         Arc::ptr_eq(&self.view.catalog, catalog)
     }
 
-    /// Moves to a later catalog, and returns the changes, sorted by member. The iterator builds the documents of one
-    /// member at a time, so a slow reader of a large cluster takes little memory.
-    pub(crate) fn advance(&mut self, catalog: Arc<Catalog>) -> impl Iterator<Item = ChangeDocument> + use<> {
+    /// Moves to a later catalog, and returns the changes.
+    pub(crate) fn advance(&mut self, catalog: Arc<Catalog>) -> Changes {
+        if self.view.selection.local && catalog.locality().site.is_some() {
+            Box::new(self.compare_lists(catalog).into_iter())
+        } else {
+            Box::new(self.compare_slots(catalog))
+        }
+    }
+
+    /// One change can add or remove the local instances of any member, so this reads all. Removals are last.
+    fn compare_lists(&mut self, catalog: Arc<Catalog>) -> Vec<ChangeDocument> {
+        let (selection, errors) = (self.view.selection.clone(), self.view.errors);
+        let before = selected_instances(&selection, &self.view.catalog, errors);
+        let after = selected_instances(&selection, &catalog, errors);
+
+        self.view = Arc::new(View { catalog, selection, errors, withdrawn: BTreeSet::new() });
+        ChangeDocument::between(&before, &after)
+    }
+
+    /// Returns the changes sorted by member. The iterator builds the documents of one member at a time, so a slow
+    /// reader of a large cluster takes little memory.
+    fn compare_slots(&mut self, catalog: Arc<Catalog>) -> impl Iterator<Item = ChangeDocument> + use<> {
         let before = self.view.clone();
         let mut slots = catalog.changes_since(&before.catalog);
 
@@ -162,7 +184,7 @@ impl View {
         let Some(slot) = slot else { return Vec::new() };
 
         let guarded = |instance: Instance<'_>| {
-            let mut document = document(&instance, self.errors);
+            let mut document = document(&instance, self.catalog.locality(), self.errors);
             if instance.node.outage.is_some() && self.withdrawn.contains(&Key::of(slot, &instance)) {
                 document.available = false;
             }
@@ -195,8 +217,7 @@ impl Key {
 mod tests {
     use super::*;
     use crate::model::catalog::Editor;
-    use crate::model::selection::selected_instances;
-    use crate::model::testing::{node, outages};
+    use crate::model::testing::{locality, node, outages};
 
     /// A node whose member is unreachable since this second, if one is given.
     fn member(name: &str, services: &str, unreachable_since: Option<u64>) -> Node {
@@ -244,6 +265,26 @@ mod tests {
         editor.insert(member("a", "web 80 drained", None));
         let changes = summary(&mut tracker, &mut editor);
         assert_eq!(changes, ["changed a/web drained false", "changed b/web unreachable true"]);
+    }
+
+    #[test]
+    fn local_selection_adds_the_next_group_and_removes_it_again() {
+        let mut selection = Selection::default();
+        selection.local = true;
+        let mut tracker = ChangeTracker::new(selection, Errors::Included);
+        let mut editor = Editor::new("a".into());
+        editor.set_locality(locality().into());
+        editor.insert(member("a", "web 80", None));
+        editor.insert(node("b 10.0.0.2 alive site=fra | web 80"));
+        assert_eq!(summary(&mut tracker, &mut editor), ["added a/web passing true"]);
+
+        editor.insert(member("a", "web 80 failing", None));
+        let changes = summary(&mut tracker, &mut editor);
+        assert_eq!(changes, ["changed a/web failing false", "added b/web passing true"]);
+
+        editor.insert(member("a", "web 80", None));
+        let changes = summary(&mut tracker, &mut editor);
+        assert_eq!(changes, ["changed a/web passing true", "removed b/web passing true"]);
     }
 
     #[test]

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use serfdom_client::remote::services::{InstanceDocument, Selection, ServiceDocument};
+use serfdom_client::remote::services::{GroupDocument, InstanceDocument, Selection, ServiceDocument};
 
 use super::catalog::Catalog;
 use super::document::{instance_document, service_documents};
 use super::instance::Instance;
+use super::locality::Locality;
+use super::node::Node;
 use super::service::Service;
 use crate::support::text::{logged_name, nearest};
 
@@ -30,9 +32,44 @@ pub(crate) fn selects(selection: &Selection, service: &Service) -> bool {
         && selection.tags.iter().all(|tag| service.has_tag(tag))
 }
 
+/// The selected instances on some of the members, with any status, sorted by member.
+pub(crate) fn selected_on<'a>(
+    selection: &Selection,
+    catalog: &'a Catalog,
+    is_member: impl Fn(&Node) -> bool,
+) -> Vec<Instance<'a>> {
+    let is_selected = |node: &Node, service: &Service| selects(selection, service) && is_member(node);
+    if selection.local { catalog.local_instances(is_selected) } else { catalog.instances(is_selected) }
+}
+
+/// The groups of the service that the selection names. An agent without a site has none.
+pub(crate) fn selected_groups(selection: &Selection, catalog: &Catalog) -> Vec<GroupDocument> {
+    let locality = catalog.locality();
+    if locality.site.is_none() || selection.name.is_none() {
+        return Vec::new();
+    }
+
+    let instances = catalog.instances(|_, service| selects(selection, service));
+    let in_service = instances.iter().filter(|instance| instance.is_in_service());
+    let in_use = locality.group_in_use(in_service.map(|instance| instance.node));
+
+    let mut documents = Vec::new();
+    for group in locality.groups() {
+        let mut document = GroupDocument::default();
+        document.name = locality.describe(group);
+        document.in_use = group == in_use;
+        for instance in instances.iter().filter(|instance| locality.group_of(instance.node) <= group) {
+            document.instances += 1;
+            document.available += usize::from(instance.is_in_service() && instance.node.outage.is_none());
+        }
+        documents.push(document);
+    }
+    documents
+}
+
 /// The selected services, sorted by name.
 pub(crate) fn selected_services(selection: &Selection, catalog: &Catalog) -> Vec<ServiceDocument> {
-    service_documents(&catalog.instances(|_, service| selects(selection, service)))
+    service_documents(&selected_on(selection, catalog, |_| true))
 }
 
 /// The selected instances, sorted by member.
@@ -41,8 +78,8 @@ pub(crate) fn selected_instances(
     catalog: &Catalog,
     errors: Errors,
 ) -> Vec<InstanceDocument> {
-    let instances = catalog.instances(|_, service| selects(selection, service));
-    instances.iter().map(|instance| document(instance, errors)).collect()
+    let instances = selected_on(selection, catalog, |_| true);
+    instances.iter().map(|instance| document(instance, catalog.locality(), errors)).collect()
 }
 
 /// Fails if the selection has a name that no instance has, with whatever tags and status.
@@ -58,8 +95,9 @@ pub(crate) fn require_known(selection: &Selection, catalog: &Catalog) -> Result<
     Err(UnknownService { name: name.clone(), hint: hint.unwrap_or_default() })
 }
 
-pub(super) fn document(instance: &Instance<'_>, errors: Errors) -> InstanceDocument {
+pub(super) fn document(instance: &Instance<'_>, locality: &Locality, errors: Errors) -> InstanceDocument {
     let mut document = instance_document(instance);
+    document.site = locality.site_of(instance.node);
     if errors == Errors::Omitted {
         document.checks.iter_mut().for_each(|check| check.error = None);
     }

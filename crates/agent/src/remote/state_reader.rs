@@ -5,15 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom::StateError;
-use serfdom_client::Client;
 use serfdom_client::remote::values::{self, Change};
-use serfdom_client::remote::wire::name;
+use serfdom_client::remote::wire::{UNKNOWN_CALL, name};
 use serfdom_client::remote::{CallError, call};
+use serfdom_client::{Client, Error};
 use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::model::confirmation::UNCONFIRMED_KEY;
+use crate::model::locality::Locality;
 use crate::support::text::printable;
 use crate::templates::{SharedState, Template, Texts};
 
@@ -50,11 +51,17 @@ impl StateReader {
     ///
     /// The connection has failed, or a response is malformed.
     pub async fn read(&self, template: &Template) -> Result<SharedState, CallError> {
-        let mut state =
-            SharedState { announcements: Err(UNREQUESTED.into()), values: Err(UNREQUESTED.into()) };
+        let mut state = SharedState {
+            announcements: Err(UNREQUESTED.into()),
+            values: Err(UNREQUESTED.into()),
+            locality: Arc::default(),
+        };
 
         if template.may_use_services() {
             state.announcements = or_unsupported(call(&self.client, name::SNAPSHOT_SERVICES, &()).await)?;
+        }
+        if template.may_use_locality() {
+            state.locality = Arc::new(locality(&self.client).await?);
         }
         if template.may_use_values() {
             let copy = self.values.get_or_try_init(|| ValueCopy::start(&self.client)).await;
@@ -98,6 +105,19 @@ impl ValueCopy {
             }
         });
         Ok(Self { latest, _task: task })
+    }
+}
+
+/// Where the agent is. One that lacks the call has no site.
+async fn locality(client: &Client) -> Result<Locality, CallError> {
+    match call(client, name::SNAPSHOT_LOCALITY, &()).await {
+        Err(CallError::Unsupported) => Ok(Locality::default()),
+        Err(CallError::Client(Error::Agent(text)))
+            if text.as_bytes().starts_with(UNKNOWN_CALL.as_bytes()) =>
+        {
+            Ok(Locality::default())
+        }
+        result => result,
     }
 }
 

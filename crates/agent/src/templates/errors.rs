@@ -46,7 +46,8 @@ fn remedy(error: &Error) -> Option<String> {
         ErrorKind::UnknownMethod => method_remedy(detail),
         ErrorKind::UnknownTest => "docs/templates.md lists the tests",
         ErrorKind::UnknownFunction => {
-            "the functions for the cluster are services, all_services, members, all_members, kv, kv_list, nearest and rtt"
+            "the functions for the cluster are services, all_services, members, all_members, kv, kv_list, local, nearest \
+             and rtt"
         }
         _ => return None,
     };

@@ -9,9 +9,10 @@ use minijinja::value::{Kwargs, Rest, ValueKind, ValueOrKwargs};
 use minijinja::{Error, State, Value};
 use serde::{Deserialize, Serialize};
 
-use super::objects::{Instance, Member, is_on_a_member, round_trip_to};
+use super::objects::{Instance, Member, is_on_a_member, placement, round_trip_to};
 use super::query::{MemberRow, Query, Row, Text};
 use crate::model::catalog::{RoundTrips, round_trip};
+use crate::model::locality::{Group, Locality};
 use crate::model::outages::withdrawn;
 use crate::model::selector::Selector;
 use crate::support::text::logged_name;
@@ -25,6 +26,7 @@ pub(super) struct Input {
     pub(super) local: String,
     pub(super) node: Option<MemberRow>,
     pub(super) round_trips: RoundTrips,
+    pub(super) locality: Locality,
 }
 
 /// Asks for each thing once, so that a template sees one version of it.
@@ -37,7 +39,7 @@ struct Functions {
     results: Mutex<BTreeMap<Query, Option<Value>>>,
 }
 
-pub(super) fn context(Input { local, node, round_trips }: Input, ask: Ask) -> Value {
+pub(super) fn context(Input { local, node, round_trips, locality }: Input, ask: Ask) -> Value {
     let functions =
         Arc::new(Functions { ask, local, round_trips, members: OnceLock::new(), results: Mutex::default() });
     let node = node.map(|row| Value::from_dyn_object(functions.member(row)));
@@ -66,6 +68,7 @@ pub(super) fn context(Input { local, node, round_trips }: Input, ask: Ask) -> Va
         ("kv_list", Value::from_function(move |prefix: Value| for_prefix.values(&prefix))),
         ("rtt", Value::from_function(rtt)),
         ("nearest", Value::from_function(nearest)),
+        ("local", Value::from_function(move |list: Value| only_local(&locality, &list))),
     ])
 }
 
@@ -198,6 +201,30 @@ fn rtt(value: &Value) -> Result<Value, Error> {
 fn nearest(mut list: Vec<Value>) -> Vec<Value> {
     list.sort_by_cached_key(|item| round_trip_to(item).unwrap_or(Duration::MAX));
     list
+}
+
+/// The items that are in the group in use of their service. Members count as one service.
+fn only_local(locality: &Locality, list: &Value) -> Result<Vec<Value>, Error> {
+    let wrong_argument =
+        || invalid("local needs a list of instances or members, as in local(services(\"web\"))");
+    if !matches!(list.kind(), ValueKind::Seq | ValueKind::Iterable) {
+        return Err(wrong_argument());
+    }
+
+    let mut items = Vec::new();
+    let mut passing = BTreeMap::<String, Vec<Group>>::new();
+    for item in list.try_iter()? {
+        let place = placement(&item, locality).ok_or_else(wrong_argument)?;
+        if place.is_passing {
+            passing.entry(place.service.clone()).or_default().push(place.group);
+        }
+        items.push((item, place));
+    }
+
+    let in_use: BTreeMap<String, Group> =
+        passing.into_iter().map(|(service, groups)| (service, locality.first_sufficient(groups))).collect();
+    items.retain(|(_, place)| in_use.get(&place.service).is_none_or(|group| place.group <= *group));
+    Ok(items.into_iter().map(|(item, _)| item).collect())
 }
 
 /// An argument as text.

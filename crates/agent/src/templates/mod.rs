@@ -253,8 +253,12 @@ impl Template {
                 }
             }
 
-            let input =
-                Input { local: snapshot.local_name().to_owned(), node: snapshot.local_member(), round_trips };
+            let input = Input {
+                local: snapshot.local_name().to_owned(),
+                node: snapshot.local_member(),
+                round_trips,
+                locality: snapshot.locality().clone(),
+            };
             worker::run((source, Some(input)), Some(snapshot)).map_err(TemplateError::Render)
         });
         Ok(rendered.await.map_err(|panic| TemplateError::Render(panic.to_string()))??.0)
@@ -263,6 +267,10 @@ impl Template {
     pub(crate) fn may_use_services(&self) -> bool {
         let counts_instances = self.needs.iter().any(|(selector, _)| selector.0.contains_key(SERVICE_TAG));
         counts_instances || self.source.as_ref().is_ok_and(|source| source.mentions("services"))
+    }
+
+    pub(crate) fn may_use_locality(&self) -> bool {
+        self.source.as_ref().is_ok_and(|source| source.mentions("local"))
     }
 
     pub(crate) fn may_use_values(&self) -> bool {

@@ -8,6 +8,7 @@ use minijinja::Value;
 use minijinja::value::{Enumerator, Object};
 
 use super::query::{InstanceRow, MemberRow};
+use crate::model::locality::{Group, Locality, SITE_TAG, ZONE_TAG};
 use crate::model::outages::Outage;
 use crate::model::service::Service;
 use crate::model::tags::parse_port;
@@ -52,6 +53,31 @@ pub(super) fn round_trip_to(value: &Value) -> Option<Duration> {
         Some(instance) => instance.member.rtt,
         None => value.downcast_object_ref::<Member>()?.rtt,
     }
+}
+
+/// What decides whether a member or an instance is local.
+pub(super) struct Placement {
+    /// The name of the service in lower case. It is empty for a member.
+    pub(super) service: String,
+    /// The smallest group that includes it.
+    pub(super) group: Group,
+    /// Whether it is available and reachable.
+    pub(super) is_passing: bool,
+}
+
+/// `None` for a value that is neither a member nor an instance.
+pub(super) fn placement(value: &Value, locality: &Locality) -> Option<Placement> {
+    let on_member = |member: &Member, service: String, is_available: bool| {
+        let tag = |key: &str| member.entry.tags.get(key).map(String::as_str);
+        let group = locality.group_of_tags(tag(SITE_TAG), tag(ZONE_TAG));
+        Placement { service, group, is_passing: is_available && member.outage.is_none() }
+    };
+
+    if let Some(instance) = value.downcast_object_ref::<Instance>() {
+        return Some(on_member(&instance.member, instance.service.lower_name(), instance.is_available));
+    }
+    let member = value.downcast_object_ref::<Member>()?;
+    Some(on_member(member, String::new(), member.is_available))
 }
 
 /// Whether [`round_trip_to`] applies to a value.

@@ -10,6 +10,7 @@ use super::query::{InstanceRow, MemberRow, Query, Row, Text};
 use super::usage::{Rendering, Usage};
 use crate::model::catalog::{AWAITS_SERVICES, Catalog};
 use crate::model::confirmation::Unconfirmed;
+use crate::model::locality::Locality;
 use crate::model::node::Node;
 use crate::model::outages::{Outages, withdrawn};
 use crate::model::selector::Selector;
@@ -44,6 +45,7 @@ pub struct SharedState {
     /// By the name of the member.
     pub(crate) announcements: Result<BTreeMap<String, Announcement>, String>,
     pub(crate) values: Result<Arc<Texts>, String>,
+    pub(crate) locality: Arc<Locality>,
 }
 
 /// Shared values by their keys.
@@ -53,7 +55,11 @@ impl Snapshot {
     /// A cluster without shared values, whose only services are those of the tags `service` and `port`.
     #[must_use]
     pub fn new(members: &view::Catalog, outages: &Outages) -> Self {
-        let state = SharedState { announcements: Ok(BTreeMap::new()), values: Ok(Arc::default()) };
+        let state = SharedState {
+            announcements: Ok(BTreeMap::new()),
+            values: Ok(Arc::default()),
+            locality: Arc::default(),
+        };
         Self::with_state(members, outages, Arc::new(state))
     }
 
@@ -68,8 +74,9 @@ impl Snapshot {
         };
 
         let nodes = members.entries.iter().map(node);
+        let catalog = Catalog::of_nodes(members.local.clone(), nodes, members.awaits_join);
         Self {
-            catalog: Catalog::of_nodes(members.local.clone(), nodes, members.awaits_join),
+            catalog: catalog.with_locality(state.locality.clone()),
             services_error: state.announcements.as_ref().err().cloned(),
             values: Values::Copy(state),
             rendering: None,
@@ -98,6 +105,10 @@ impl Snapshot {
 
     pub(super) fn local_name(&self) -> &str {
         self.catalog.local_name()
+    }
+
+    pub(super) fn locality(&self) -> &Locality {
+        self.catalog.locality()
     }
 
     pub(super) fn local_member(&self) -> Option<MemberRow> {

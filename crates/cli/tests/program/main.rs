@@ -41,6 +41,7 @@ mod service_discovery;
 mod service_files;
 mod service_registry;
 mod services;
+mod sites;
 mod startup;
 mod stored_formats;
 mod template_targets;

@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 pub use serfdom::duration::GoDuration;
 
 pub use self::check_settings::CheckSettings;
-pub use self::document::{ChangeDocument, CheckDocument, InstanceDocument, ServiceDocument};
+pub use self::document::{ChangeDocument, CheckDocument, GroupDocument, InstanceDocument, ServiceDocument};
 pub use self::local::{Applied, deregister, register, report, set_drained};
 pub use self::settings::{ServiceSettings, WEIGHT_DEFAULT};
 use super::call::{CallError, call};
-use super::wire::name;
-use crate::Client;
+use super::wire::{UNKNOWN_CALL, name};
+use crate::{Client, Error};
 
 /// Selects services. Names and tags match in any case. The default selects all services.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -27,13 +27,16 @@ pub struct Selection {
     pub name: Option<String>,
     /// The tags that an instance must all have.
     pub tags: Vec<String>,
+    /// Whether to select only the local instances of each service. All are local to an agent without a site.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub local: bool,
 }
 
 impl Selection {
     /// Selects the instances that have this name, if it is given, and all these tags.
     #[must_use]
     pub fn new(name: Option<String>, tags: Vec<String>) -> Self {
-        Self { name, tags }
+        Self { name, tags, local: false }
     }
 }
 
@@ -62,6 +65,23 @@ pub async fn instances(client: &Client, selection: &Selection) -> Result<Vec<Ins
 /// Those of [`list`]. Or no member has a service with this name; the error then suggests a similar one.
 pub async fn find(client: &Client, selection: &Selection) -> Result<Vec<InstanceDocument>, CallError> {
     call(client, name::SERVICES_FIND, selection).await
+}
+
+/// Lists the groups from which the agent chooses the local instances of one service, the smallest first. The list is
+/// empty if the agent has no site, or the selection has no name.
+///
+/// # Errors
+///
+/// Those of [`list`].
+pub async fn groups(client: &Client, selection: &Selection) -> Result<Vec<GroupDocument>, CallError> {
+    match call(client, name::SERVICES_GROUPS, selection).await {
+        Err(CallError::Client(Error::Agent(text)))
+            if text.as_bytes().starts_with(UNKNOWN_CALL.as_bytes()) =>
+        {
+            Ok(Vec::new())
+        }
+        result => result,
+    }
 }
 
 /// Like [`instances`], for the services that at least one member announces. It leaves out a service that exists only

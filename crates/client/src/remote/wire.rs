@@ -28,6 +28,7 @@ pub mod name {
     pub const SERVICES_LIST: &str = "services-list";
     pub const SERVICES_INSTANCES: &str = "services-instances";
     pub const SERVICES_FIND: &str = "services-find";
+    pub const SERVICES_GROUPS: &str = "services-groups";
     pub const SERVICES_ANNOUNCED: &str = "services-announced";
     pub const SERVICES_REGISTER: &str = "services-register";
     pub const SERVICES_DEREGISTER: &str = "services-deregister";
@@ -35,6 +36,7 @@ pub mod name {
     pub const SERVICES_DRAIN: &str = "services-drain";
 
     pub const SNAPSHOT_SERVICES: &str = "snapshot-services";
+    pub const SNAPSHOT_LOCALITY: &str = "snapshot-locality";
 
     pub const VALUES_GET: &str = "values-get";
     pub const VALUES_WRITE: &str = "values-write";

@@ -13,3 +13,13 @@ where
 {
     T::deserialize(deserializer).map(Some)
 }
+
+/// Reads a parameter that is true also without a value, as in `?local`.
+pub(super) fn switch<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    let text: String = serde::Deserialize::deserialize(deserializer)?;
+    match text.as_str() {
+        "" | "true" => Ok(true),
+        "false" => Ok(false),
+        _ => Err(serde::de::Error::custom("give no value, true or false")),
+    }
+}

@@ -21,13 +21,16 @@ fn given<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error
     String::deserialize(input).map(Some)
 }
 
-/// The services that the parameters `service` and `tag` select. `None` without these parameters.
-fn service_selection(name: Option<String>, tags: Vec<String>) -> ApiResult<Option<Selection>> {
+/// The services that the parameters `service`, `tag` and `local` select. `None` without these parameters.
+fn service_selection(name: Option<String>, tags: Vec<String>, local: bool) -> ApiResult<Option<Selection>> {
     match name.as_deref() {
+        None if tags.is_empty() && local => {
+            Err(bad_request("'local' selects instances; add 'service' with a name, or * for all"))
+        }
         None if tags.is_empty() => Ok(None),
-        None | Some("*") => services::selection(None, tags).map(Some),
+        None | Some("*") => services::selection(None, tags, local).map(Some),
         Some("") => Err(bad_request("'service' is empty; give the name of a service, or * for all")),
-        Some(_) => services::selection(name, tags).map(Some),
+        Some(_) => services::selection(name, tags, local).map(Some),
     }
 }
 

@@ -20,11 +20,11 @@ use super::auth::Auth;
 use super::connection::{Client, Context};
 use super::error::{ApiResult, bad_request, try_later};
 use super::events::{event_stream, probed, server_sent};
-use super::parameters::not_empty;
+use super::parameters::{not_empty, switch};
 use crate::api::connection_limit::Resource;
 use crate::core::catalog::LiveCatalog;
 use crate::model::catalog::Catalog;
-use crate::model::changes::ChangeTracker;
+use crate::model::changes::{ChangeTracker, Changes};
 use crate::model::selection::{Errors, require_known, selected_instances, selected_services};
 
 /// How often a stream reads an incomplete catalog. It can become complete at a deadline, without a change.
@@ -36,6 +36,9 @@ const INCOMPLETE_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct ServiceFilter {
     /// A tag that an instance must have. May be repeated.
     tag: Vec<String>,
+    /// Only the local instances of each service. The value may be left out.
+    #[serde(deserialize_with = "switch")]
+    local: bool,
 }
 
 /// List services
@@ -44,7 +47,7 @@ pub(super) struct ServiceFilter {
 #[utoipa::path(get, path = "/v1/services", params(ServiceFilter),
     responses((status = 200, description = "The services, sorted by name.", body = [ServiceDocument])))]
 pub(super) async fn list_services(cx: Context, Query(filter): Query<ServiceFilter>) -> ApiResult {
-    let selection = selection(None, filter.tag)?;
+    let selection = selection(None, filter.tag, filter.local)?;
     let catalog = catalog_with_services(&cx).await?;
     cx.expensive_on_thread(move || Json(selected_services(&selection, &catalog))).await
 }
@@ -58,6 +61,9 @@ pub(super) struct InstanceFilter {
     /// `true` for the instances that service discovery publishes, `false` for the others. Default: both.
     #[serde(deserialize_with = "not_empty")]
     available: Option<bool>,
+    /// Only the local instances of each service. The value may be left out.
+    #[serde(deserialize_with = "switch")]
+    local: bool,
 }
 
 /// List the instances of a service
@@ -69,9 +75,9 @@ pub(super) struct InstanceFilter {
 pub(super) async fn list_instances(
     cx: Context,
     Path(name): Path<String>,
-    Query(InstanceFilter { tag, available }): Query<InstanceFilter>,
+    Query(InstanceFilter { tag, available, local }): Query<InstanceFilter>,
 ) -> ApiResult {
-    let selection = selection(Some(name), tag)?;
+    let selection = selection(Some(name), tag, local)?;
     let catalog = catalog_with_services(&cx).await?;
     let errors = errors_for(&cx);
 
@@ -93,6 +99,9 @@ pub(super) struct ChangeFilter {
     name: Option<String>,
     /// A tag that an instance must have. May be repeated.
     tag: Vec<String>,
+    /// Only the local instances of each service. The value may be left out.
+    #[serde(deserialize_with = "switch")]
+    local: bool,
 }
 
 /// Stream the changes of instances
@@ -103,7 +112,7 @@ pub(super) struct ChangeFilter {
 #[utoipa::path(get, path = "/v1/service-changes", params(ChangeFilter), responses((status = 200,
     description = "An endless stream of changes.", body = ChangeDocument, content_type = "text/event-stream")))]
 pub(super) async fn stream_service_changes(cx: Context, Query(filter): Query<ChangeFilter>) -> ApiResult {
-    let selection = selection(filter.name, filter.tag)?;
+    let selection = selection(filter.name, filter.tag, filter.local)?;
     let live = cx.core().catalog().clone();
 
     let next_change = live.next_change().boxed();
@@ -122,8 +131,6 @@ pub(super) async fn stream_service_changes(cx: Context, Query(filter): Query<Cha
     let Some((current, follower)) = first else { return Ok(event_stream(stream::empty(), active)) };
     Ok(event_stream(probed(events(current, follower), cx.socket.clone()), active))
 }
-
-type Changes = Box<dyn Iterator<Item = ChangeDocument> + Send>;
 
 /// The position of one stream. It has no task and no queue: it reads the catalog when its client can take more.
 struct Follower {
@@ -175,11 +182,14 @@ fn events(current: Changes, follower: Follower) -> impl Stream<Item = sse::Event
 }
 
 /// Rejects an empty tag, which is nearly always the result of an unset variable in a script.
-pub(super) fn selection(name: Option<String>, tags: Vec<String>) -> ApiResult<Selection> {
+pub(super) fn selection(name: Option<String>, tags: Vec<String>, local: bool) -> ApiResult<Selection> {
     if tags.iter().any(String::is_empty) {
         return Err(bad_request("'tag' is empty; give a tag of the service, or remove the parameter"));
     }
-    Ok(Selection::new(name.filter(|name| !name.is_empty()), tags))
+
+    let mut selection = Selection::new(name.filter(|name| !name.is_empty()), tags);
+    selection.local = local;
+    Ok(selection)
 }
 
 pub(super) async fn catalog_with_services(client: &Client) -> ApiResult<Arc<Catalog>> {

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::Fixture;
 use crate::model::catalog::{self, RoundTrips};
-use crate::model::testing::{catalog_with_outages, outages};
+use crate::model::testing::{catalog_with_outages, locality, outages};
 use crate::model::view::Catalog;
 use crate::templates::{Cluster, SharedState, Snapshot, TemplateError, list_announcements};
 
@@ -37,7 +37,11 @@ impl Shop {
         let mut values: BTreeMap<_, _> = texts.map(|(key, text)| (key.to_owned(), Some(text.into()))).into();
         values.insert("binary".into(), None);
         Self {
-            state: SharedState { announcements: list_announcements(&catalog), values: Ok(Arc::new(values)) },
+            state: SharedState {
+                announcements: list_announcements(&catalog),
+                values: Ok(Arc::new(values)),
+                locality: Arc::default(),
+            },
             catalog,
         }
     }
@@ -114,8 +118,11 @@ async fn missing_or_unprintable_data_fails_the_rendering() {
 
 #[tokio::test]
 async fn state_that_has_not_arrived_fails_only_the_templates_that_use_it() {
-    let state =
-        SharedState { announcements: Err("no services yet".into()), values: Err("no values yet".into()) };
+    let state = SharedState {
+        announcements: Err("no services yet".into()),
+        values: Err("no values yet".into()),
+        locality: Arc::default(),
+    };
     let shop = Shop { state, ..Shop::new() };
 
     let error = async |text| shop.render(text).await.expect_err(text).to_string();
@@ -138,5 +145,33 @@ async fn needs_count_the_instances_and_the_tagged_members_of_a_service() {
             matches!(result, Err(TemplateError::Needs(_, found, 9)) if found == wanted),
             "{selector}: {result:?}"
         );
+    }
+}
+
+#[tokio::test]
+async fn local_keeps_the_group_in_use_of_each_service() {
+    let members = [
+        "a 10.0.0.1 alive site=ams role=web | api 1 failing | web 80",
+        "b 10.0.0.2 alive site=fra role=web | api 1 | web 80",
+        "c 10.0.0.3 alive site=nyc | api 1",
+        "d 10.0.0.4 alive zone=z1 role=web | api 1 | web 80",
+    ];
+    let mut shop = Shop::new();
+    shop.catalog = catalog_with_outages(&members, UNREACHABLE);
+    shop.state.announcements = list_announcements(&shop.catalog);
+    shop.state.locality = locality().into();
+
+    for (text, wanted) in [
+        ("{% for s in local(services()) %}{{ s.name }}@{{ s.node.name }};{% endfor %}", "web@a;api@b;"),
+        ("{% for s in local(all_services('api')) %}{{ s.node.name }}{% endfor %}", "abd"),
+        ("{% for m in local(members(role='web')) %}{{ m.name }}{% endfor %}", "a"),
+        ("{{ local(services('none')) | length }}", "0"),
+    ] {
+        assert_eq!(shop.render(text).await.as_deref(), Ok(wanted), "{text}");
+    }
+
+    for text in ["{{ local('web') }}", "{{ local([1]) }}"] {
+        let error = shop.render(text).await.expect_err(text).to_string();
+        assert!(error.contains("local needs a list"), "{error}");
     }
 }

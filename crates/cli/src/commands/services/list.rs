@@ -2,7 +2,7 @@
 
 use serfdom_client::remote::health::HealthStatus::{Drained, Failed, Failing, Leaving, Passing, Unreachable};
 use serfdom_client::remote::members::{DRAINED, DRAINED_TAG};
-use serfdom_client::remote::services::{self, InstanceDocument, ServiceDocument};
+use serfdom_client::remote::services::{self, GroupDocument, InstanceDocument, ServiceDocument};
 
 use super::*;
 use crate::table::for_people;
@@ -34,8 +34,33 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
     let drained = if has_drain && !out.is_json { drained_members(&agent).await? } else { BTreeSet::new() };
 
     let rows: Vec<_> = instances.iter().map(|instance| instance_row(instance, &drained)).collect();
-    print(&["NODE", "ID", "ENDPOINT", "STATUS", "TAGS", "REASON"], &rows, &instances, selection, out);
+    let has_sites = instances.iter().any(|instance| instance.site.is_some());
+    let mut heading = vec!["NODE", "ID", "ENDPOINT", "STATUS", "TAGS", "REASON"];
+    if has_sites {
+        heading.insert(1, "SITE");
+    }
+    print(&heading, &rows, &instances, selection, out);
+
+    if has_sites && !out.is_json {
+        let groups = request(NOT_READ, services::groups(&agent, selection)).await?;
+        print_groups(&groups, out);
+    }
     Ok(())
+}
+
+fn print_groups(groups: &[GroupDocument], out: &mut Output) {
+    let heading: &[&str] = if out.is_terminal { &["GROUP", "AVAILABLE", "LOCAL"] } else { &[] };
+    let rows: Vec<_> = groups.iter().map(group_row).collect();
+    let text = for_people(heading, &rows, out.colours);
+
+    out.line("");
+    out.line(text);
+}
+
+fn group_row(group: &GroupDocument) -> Vec<Cell> {
+    let available = format!("{} of {}", group.available, group.instances);
+    let mark = if group.in_use { "in use" } else { "" };
+    vec![(&group.name).into(), available.into(), Cell(mark.to_owned().into(), Style::Green)]
 }
 
 /// Prints the document or the table. An empty table becomes a hint, which is no part of the output.
@@ -88,14 +113,18 @@ fn instance_row(instance: &InstanceDocument, drained_members: &BTreeSet<String>)
         reasons.insert(0, format!("{subject} is drained"));
     }
 
-    vec![
+    let mut row: Vec<Cell> = vec![
         (&instance.node).into(),
         (&instance.id).into(),
         endpoint(instance).into(),
         Cell(instance.status.clone().into(), Style::of(instance.status())),
         Cell(instance.tags.join(",").into(), Style::Dim),
         reasons.join("; ").into(),
-    ]
+    ];
+    if let Some(site) = &instance.site {
+        row.insert(1, site.into());
+    }
+    row
 }
 
 pub(super) fn endpoint(instance: &InstanceDocument) -> String {

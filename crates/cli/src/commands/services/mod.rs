@@ -26,6 +26,7 @@ pub(crate) const COMMAND: Command = Command {
     flags: &[
         FORMAT,
         Flag::list("tag", "TAG").help("Show only instances with this tag. With register, give the service this tag."),
+        Flag::switch("local").help("Show only the local instances: the nearest group of members that has enough."),
         Flag::text("name", "NAME").help("Register a service with this name."),
         Flag::text("port", "PORT").help("Register the service with this port."),
         Flag::text("id", "ID").help("Register the service with this ID instead of its name."),
@@ -44,6 +45,8 @@ pub(crate) const COMMAND: Command = Command {
     output: "With NAME, the JSON is a list of instances. Each has `name`, `id`, `node`, `addr`, `port`, `weight`, `tags`, \
         `meta`, `status`, `available` and `checks`. `status` is the first of these that applies: `failed`, `leaving`, \
         `drained`, `failing`, `unreachable` or `passing`.\n\
+        If the agent has a site, each instance also has `site`. The text then ends with the groups for local answers, \
+        and marks the one in use.\n\
         `watch` prints one line for each change. In JSON, it has `instance` and `event`: `added`, `changed` or \
         `removed`. The event `synced` follows the current instances. The command reads the instances four times a \
         second, or less often in a large cluster, so it can miss a short change.\n\
@@ -70,8 +73,8 @@ pub(crate) const COMMAND: Command = Command {
 
 /// The actions, each with its own flags.
 const ACTIONS: [(&str, &[&str]); 6] = [
-    ("list", &["tag"]),
-    ("watch", &["tag"]),
+    ("list", &["tag", "local"]),
+    ("watch", &["tag", "local"]),
     ("register", register::FLAGS),
     ("deregister", &[]),
     ("pass", &["check"]),
@@ -148,7 +151,7 @@ async fn change(action: &str, arguments: &[&str], flags: &Flags, out: &mut Outpu
     Ok(())
 }
 
-/// The instances that the optional name and `-tag` select.
+/// The instances that the optional name, `-tag` and `-local` select.
 fn selection(arguments: &[&str], flags: &Flags) -> Result<Selection> {
     let name = match arguments {
         [] => None,
@@ -156,7 +159,10 @@ fn selection(arguments: &[&str], flags: &Flags) -> Result<Selection> {
         [name] => Some((*name).to_owned()),
         _ => return Err(Failure::Usage("Name at most one service.".into())),
     };
-    Ok(Selection::new(name, flags.list(&["tag"])))
+
+    let mut selection = Selection::new(name, flags.list(&["tag"]));
+    selection.local = flags.is_on("local");
+    Ok(selection)
 }
 
 /// Waits for the result of a call. `what` is the start of an error.

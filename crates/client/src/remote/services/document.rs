@@ -32,6 +32,9 @@ pub struct InstanceDocument {
     pub id: String,
     /// The name of the member.
     pub node: String,
+    /// The site of the member. It is missing if the agent has no site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
     /// The IP address or host name of the service, or else the IP address of the member.
     pub addr: String,
     /// The port. A service with Consul's definition may have none.
@@ -56,6 +59,20 @@ impl InstanceDocument {
     pub fn status(&self) -> Option<HealthStatus> {
         HealthStatus::from_word(&self.status)
     }
+}
+
+/// The instances of one service in a group of members around the agent. Each group includes those before it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct GroupDocument {
+    /// A name for operators, such as `zone ams-2`, `site ams`, `sites ams, fra` or `all`.
+    pub name: String,
+    /// The number of instances with any status.
+    pub instances: usize,
+    /// The number of instances that are available and reachable.
+    pub available: usize,
+    /// Whether local answers have this group.
+    pub in_use: bool,
 }
 
 /// A check that affects an instance.

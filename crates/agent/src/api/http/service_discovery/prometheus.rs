@@ -15,12 +15,13 @@ use super::targets::{Endpoints, Target, withdrawn};
 use super::{given, service_selection};
 use crate::api::http::connection::Context;
 use crate::api::http::error::{ApiResult, bad_request, try_later};
+use crate::api::http::parameters::switch;
 use crate::api::http::services::catalog_with_services;
 use crate::model::catalog::Catalog;
 use crate::model::instance::Instance;
 use crate::model::names::identifier;
 use crate::model::node::Node;
-use crate::model::selection::selects;
+use crate::model::selection::selected_on;
 use crate::model::selector::Selector;
 
 #[derive(Default, Deserialize, IntoParams)]
@@ -39,6 +40,9 @@ pub(in crate::api::http) struct PrometheusQuery {
     service: Option<String>,
     /// List only instances with this tag. May be repeated. Without `service`, it applies to all services.
     tag: Vec<String>,
+    /// Only the local instances of each service. It needs `service` or `tag`. The value may be left out.
+    #[serde(deserialize_with = "switch")]
+    local: bool,
 }
 
 /// A member or an instance as a target of Prometheus.
@@ -61,10 +65,10 @@ pub(in crate::api::http) async fn prometheus_targets(
     cx: Context,
     Query(query): Query<PrometheusQuery>,
 ) -> ApiResult {
-    let PrometheusQuery { r#where, port, all, service, tag } = query;
+    let PrometheusQuery { r#where, port, all, service, tag, local } = query;
     let endpoints = Endpoints::parse(&r#where, &port)?;
 
-    let Some(selection) = service_selection(service, tag)? else {
+    let Some(selection) = service_selection(service, tag, local)? else {
         let catalog = cx.core().catalog().complete(Readiness::HasMembers).await.map_err(try_later)?;
         return cx.expensive_on_thread(move || Json(members(&catalog, &endpoints, all))).await;
     };
@@ -93,7 +97,7 @@ fn members(catalog: &Catalog, endpoints: &Endpoints, all: bool) -> Vec<TargetGro
 
 /// Encodes one group at a time. The labels of all instances would take several times the memory of the document.
 fn instances(catalog: &Catalog, members: &Selector, selection: &Selection, all: bool) -> Response {
-    let selected = catalog.instances(|node, service| selects(selection, service) && members.selects(node));
+    let selected = selected_on(selection, catalog, |node| members.selects(node));
     let listed = selected.iter().filter(|instance| all || instance.is_available());
 
     // A service without a port is no target.

@@ -11,13 +11,13 @@ use super::targets::{Endpoints, Target, withdrawn};
 use super::{given, service_selection};
 use crate::api::http::connection::Context;
 use crate::api::http::error::{ApiResult, bad_request};
+use crate::api::http::parameters::switch;
 use crate::api::http::services::catalog_with_services;
 use crate::model::catalog::Catalog;
 use crate::model::instance::Instance;
 use crate::model::names::is_hostname;
-use crate::model::selection::{AnnouncedNames, selects};
-use crate::model::selector::Selector;
-use crate::model::service::{Service, WEIGHT_DEFAULT};
+use crate::model::selection::{AnnouncedNames, selected_on};
+use crate::model::service::WEIGHT_DEFAULT;
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -34,6 +34,9 @@ pub(in crate::api::http) struct TraefikQuery {
     service: Option<String>,
     /// List only instances with this tag, and no members by their tags. May be repeated.
     tag: Vec<String>,
+    /// Only the local instances of each service. It needs `service` or `tag`. The value may be left out.
+    #[serde(deserialize_with = "switch")]
+    local: bool,
 }
 
 #[derive(Serialize)]
@@ -82,9 +85,9 @@ pub(in crate::api::http) async fn traefik_services(
     cx: Context,
     Query(query): Query<TraefikQuery>,
 ) -> ApiResult {
-    let TraefikQuery { by, r#where, port, service, tag } = query;
+    let TraefikQuery { by, r#where, port, service, tag, local } = query;
     let endpoints = Endpoints::parse(&r#where, port.as_deref().unwrap_or("http"))?;
-    let selection = service_selection(service, tag)?;
+    let selection = service_selection(service, tag, local)?;
     if selection.is_some() && (by.is_some() || port.is_some()) {
         return Err(bad_request("'by' and 'port' select members; remove them, or else 'service' and 'tag'"));
     }
@@ -93,9 +96,8 @@ pub(in crate::api::http) async fn traefik_services(
     let build = move || {
         Json(match selection {
             Some(selection) => {
-                let services =
-                    services(&catalog, &endpoints.selector, |service| selects(&selection, service));
-                document(&services, &Roles::new())
+                let instances = selected_on(&selection, &catalog, |node| endpoints.selector.selects(node));
+                document(&by_service(instances), &Roles::new())
             }
             None => with_roles(&catalog, &endpoints, by.as_deref().unwrap_or("role")),
         })
@@ -106,7 +108,9 @@ pub(in crate::api::http) async fn traefik_services(
 /// The document with the announced services, and the members that have the tag `by`.
 fn with_roles(catalog: &Catalog, endpoints: &Endpoints, by: &str) -> Document {
     let announced = AnnouncedNames::of(catalog);
-    let services = services(catalog, &endpoints.selector, |service| announced.includes(service));
+    let instances =
+        catalog.instances(|node, service| announced.includes(service) && endpoints.selector.selects(node));
+    let services = by_service(instances);
 
     let mut roles = Roles::new();
     for node in catalog.nodes() {
@@ -124,13 +128,9 @@ fn with_roles(catalog: &Catalog, endpoints: &Endpoints, by: &str) -> Document {
     document(&services, &roles)
 }
 
-fn services<'a>(
-    catalog: &'a Catalog,
-    members: &Selector,
-    is_selected: impl Fn(&Service) -> bool,
-) -> Services<'a> {
+fn by_service(instances: Vec<Instance<'_>>) -> Services<'_> {
     let mut services = Services::new();
-    for instance in catalog.instances(|node, service| is_selected(service) && members.selects(node)) {
+    for instance in instances {
         services.entry(instance.service.lower_name()).or_default().push(instance);
     }
     services

@@ -45,9 +45,12 @@ pub(in crate::api::rpc) enum AgentCall {
     ListServices(Selection),
     ListInstances(Selection),
     FindInstances(Selection),
+    ListGroups(Selection),
     AnnouncedInstances,
     /// The services of all members, for a template.
     Announcements,
+    /// Where the agent is, for a template.
+    Locality,
 
     Register(ServiceSettings),
     /// The service with this ID.
@@ -103,8 +106,10 @@ impl Call {
             name::SERVICES_LIST => Self::Agent(AgentCall::ListServices(decode(body)?)),
             name::SERVICES_INSTANCES => Self::Agent(AgentCall::ListInstances(decode(body)?)),
             name::SERVICES_FIND => Self::Agent(AgentCall::FindInstances(decode(body)?)),
+            name::SERVICES_GROUPS => Self::Agent(AgentCall::ListGroups(decode(body)?)),
             name::SERVICES_ANNOUNCED => Self::Agent(AgentCall::AnnouncedInstances),
             name::SNAPSHOT_SERVICES => Self::Agent(AgentCall::Announcements),
+            name::SNAPSHOT_LOCALITY => Self::Agent(AgentCall::Locality),
 
             name::SERVICES_REGISTER => Self::Agent(AgentCall::Register(decode(body)?)),
             name::SERVICES_DEREGISTER => Self::Agent(AgentCall::Deregister(decode(body)?)),

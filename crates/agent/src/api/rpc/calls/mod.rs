@@ -37,8 +37,10 @@ pub(super) async fn execute(core: &Core, call: AgentCall) -> Outcome {
         AgentCall::ListServices(selection) => services::list(core, selection).await,
         AgentCall::ListInstances(selection) => services::instances(core, selection).await,
         AgentCall::FindInstances(selection) => services::find(core, selection).await,
+        AgentCall::ListGroups(selection) => services::groups(core, selection).await,
         AgentCall::AnnouncedInstances => services::announced_instances(core).await,
         AgentCall::Announcements => services::announcements(core).await,
+        AgentCall::Locality => Ok(encode(&*core.catalog().locality())),
 
         AgentCall::Register(settings) => services::register(core, settings).await,
         AgentCall::Deregister(id) => services::deregister(core, id).await,

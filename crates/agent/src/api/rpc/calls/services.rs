@@ -11,7 +11,9 @@ use crate::api::call::encode;
 use crate::core::Core;
 use crate::model::catalog::Catalog;
 use crate::model::document::instance_document;
-use crate::model::selection::{AnnouncedNames, Errors, require_known, selected_instances, selected_services};
+use crate::model::selection::{
+    AnnouncedNames, Errors, require_known, selected_groups, selected_instances, selected_services,
+};
 use crate::templates::list_announcements;
 
 pub(super) async fn list(core: &Core, selection: Selection) -> Outcome {
@@ -28,6 +30,10 @@ pub(super) async fn find(core: &Core, selection: Selection) -> Outcome {
         Ok(encode(&selected_instances(&selection, catalog, Errors::Included)))
     })
     .await
+}
+
+pub(super) async fn groups(core: &Core, selection: Selection) -> Outcome {
+    read(core, move |catalog| Ok(encode(&selected_groups(&selection, catalog)))).await
 }
 
 pub(super) async fn announced_instances(core: &Core) -> Outcome {
