@@ -1,5 +1,6 @@
 //! Since when a member is in its state, and why.
 
+use alloc::string::String;
 use core::fmt;
 
 use crate::serf::member::Member;
@@ -9,7 +10,7 @@ use crate::swim::{Evidence, Finding, Instant, LoggedName, Name};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Condition {
-    /// Whether several observers cannot reach the member, or it has only just stopped flapping. Requests should go to
+    /// Whether several observers cannot reach the member, its site is lost, or it has only just stopped flapping. Requests should go to
     /// other members. Always false for a member that has failed or left.
     pub is_unreachable: bool,
     /// When the status or the reachability last changed on this node.
@@ -49,6 +50,11 @@ pub enum Cause {
     Forced,
     /// The member was gone for so long that it was removed from the list.
     Expired,
+    /// The site of the member does not answer this node; see [`Config::site`](crate::serf::Config::site).
+    Site {
+        /// The name of the site.
+        site: String,
+    },
 }
 
 impl Cause {
@@ -65,6 +71,7 @@ impl Cause {
             Self::Left => "left",
             Self::Forced => "forced",
             Self::Expired => "expired",
+            Self::Site { .. } => "site",
         }
     }
 
@@ -100,6 +107,7 @@ impl fmt::Display for Cause {
             Self::Left => "left",
             Self::Forced => "forced out",
             Self::Expired => "expired",
+            Self::Site { site } => return write!(f, "site {site} does not answer"),
         })?;
 
         match self.reporter() {

@@ -8,6 +8,7 @@ use core::time::Duration;
 use crate::sealed::NonExhaustive;
 use crate::serf::names::{NameError, validate_name};
 use crate::serf::policy::Policies;
+use crate::serf::sites::{SITE_TAG, ZONE_TAG, is_site_name};
 use crate::serf::snapshot::Snapshot;
 use crate::serf::state::{DELETIONS_MAX, Stored};
 use crate::serf::tags::{self, Tags, TagsTooLong};
@@ -39,6 +40,12 @@ pub struct Config {
     pub gossip: crate::swim::Config,
     /// Tags of this node, at most [`crate::serf::META_MAX`] bytes when encoded.
     pub tags: Tags,
+    /// The place of this node, such as a datacenter. The node announces it as the tag `site`. A site judges its own members,
+    /// and another site that does not answer becomes unreachable as a whole. A member without the tag counts as part of
+    /// this site. Default: none, and the tags of members have no effect.
+    pub site: Option<String>,
+    /// The part of its site that this node is in. The node announces it as the tag `zone`. Default: none.
+    pub zone: Option<String>,
     /// The Serf protocol version to use, [`PROTOCOL_VERSION_MIN`] to [`PROTOCOL_VERSION_MAX`]. Default: 4.
     pub protocol_version: u8,
     /// How long a leave, a forced leave or a change of tags waits until it has been gossiped. Default: 5 s.
@@ -152,6 +159,8 @@ impl Config {
         Self {
             gossip,
             tags: Tags::new(),
+            site: None,
+            zone: None,
             protocol_version: 4,
             broadcast_timeout: Duration::from_secs(5),
             leave_propagate_delay: Duration::from_secs(1),
@@ -197,6 +206,17 @@ impl Config {
         }
     }
 
+    /// The tags that this node announces for these ones: the site and the zone replace the tags of their names.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn announced_tags(&self, tags: &Tags) -> Tags {
+        let mut announced = tags.clone();
+        for (key, value) in [(SITE_TAG, &self.site), (ZONE_TAG, &self.zone)] {
+            announced.extend(value.clone().map(|value| (key.into(), value)));
+        }
+        announced
+    }
+
     /// Validates the settings of the Serf layer. The gossip layer validates its own when the node is created.
     ///
     /// # Errors
@@ -209,7 +229,16 @@ impl Config {
         if self.user_event_size_limit > USER_EVENT_MAX {
             return Err(ConfigError::UserEventSizeLimit(self.user_event_size_limit));
         }
-        tags::encode(self.protocol_version, &self.tags)?;
+        if let Some(site) = self.site.clone().filter(|site| !is_site_name(site)) {
+            return Err(ConfigError::Site(site));
+        }
+        if let Some(zone) = self.zone.clone().filter(|zone| !is_site_name(zone)) {
+            return Err(ConfigError::Zone(zone));
+        }
+        if self.protocol_version == PROTOCOL_VERSION_MIN && (self.site.is_some() || self.zone.is_some()) {
+            return Err(ConfigError::SiteWithoutTags);
+        }
+        tags::encode(self.protocol_version, &self.announced_tags(&self.tags))?;
         if self.validate_node_names {
             validate_name(self.gossip.name.as_bytes())?;
         }
@@ -256,6 +285,15 @@ pub enum ConfigError {
     /// A setting in [`Config::gossip`] is invalid.
     #[error(transparent)]
     Gossip(#[from] crate::swim::ConfigError),
+    /// [`Config::site`] has this value, which is no [valid name](is_site_name).
+    #[error("invalid site {0:?}: use 1 to 63 lower-case letters, digits, and inner dashes or underscores")]
+    Site(String),
+    /// [`Config::zone`] has this value, which is no [valid name](is_site_name).
+    #[error("invalid zone {0:?}: use 1 to 63 lower-case letters, digits, and inner dashes or underscores")]
+    Zone(String),
+    /// [`Config::site`] or [`Config::zone`] is set together with a [`Config::protocol_version`] of 2.
+    #[error("protocol version 2 has no tags for a site or a zone: use version 3 or later")]
+    SiteWithoutTags,
 }
 
 #[cfg(test)]

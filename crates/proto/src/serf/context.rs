@@ -15,7 +15,7 @@ use crate::serf::stats::Stats;
 use crate::serf::tags::Tags;
 use crate::swim::{
     Address, CommandId, Instant, Name, Notice, Origin, Peer, Readers, Rng, Severity, Suppressed, Topic,
-    TopicLimiter,
+    TopicLimiter, usual_room,
 };
 use crate::wire::Malformed;
 
@@ -176,9 +176,14 @@ impl Context {
         is_queued
     }
 
+    /// Size of the longest message that fits in a datagram of the usual size, which also passes tunnels.
+    pub(crate) fn usual_room(&self) -> usize {
+        usual_room(&self.config.gossip, self.queues.room(), 0)
+    }
+
     /// Queues a message for a datagram if it fits and wants no stream, and else for a stream. Its loss is not reported.
     pub(crate) fn send_any_size(&mut self, to: Peer, message: Vec<u8>, wants_stream: bool) {
-        if !wants_stream && message.len() <= self.queues.room() {
+        if !wants_stream && message.len() <= self.usual_room() {
             self.send(to, message);
         } else {
             self.send_reliably(to, message, 0);

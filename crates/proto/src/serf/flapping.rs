@@ -12,7 +12,7 @@ const STABLE_INTERVALS: u32 = 10;
 /// The first delay is half a probe interval. Each further flap doubles it, at most this often.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// The members that have been unreachable.
+/// The members that have been unreachable, or the sites that have been lost.
 #[derive(Debug, Default)]
 pub(crate) struct Flapping {
     members: BTreeMap<Name, History>,

@@ -11,13 +11,13 @@ mod full_states;
 mod member_changes;
 mod messages;
 mod restarts;
+mod sites;
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::serf::command::{Failure, Outcome};
-use crate::serf::condition::Cause;
 use crate::serf::config::Config;
 use crate::serf::context::Context;
 use crate::serf::coordinate::tracker::CoordinateTracker;
@@ -43,6 +43,7 @@ use crate::serf::recovery::Recovery;
 use crate::serf::replication::replica::{Cluster, Replica, Set};
 use crate::serf::request::RequestKey;
 use crate::serf::requests::{NewRequest, Requests};
+use crate::serf::sites::LostSites;
 use crate::serf::snapshot::Snapshot;
 use crate::serf::snapshot::record::Clock;
 use crate::serf::state::{self, Decision, StateError, Write};
@@ -61,6 +62,8 @@ pub(crate) struct Layer {
     cx: Context,
     members: Members,
     flapping: Flapping,
+    sites: LostSites,
+    site_flapping: Flapping,
     conflict: NameConflict,
     joins: Joins,
     recovery: Recovery,
@@ -94,6 +97,8 @@ impl Layer {
         let mut layer = Self {
             members: Members::new(hash_seed),
             flapping: Flapping::default(),
+            sites: LostSites::default(),
+            site_flapping: Flapping::default(),
             conflict: NameConflict::default(),
             joins: Joins::default(),
             recovery: Recovery::new(&cx),
@@ -542,6 +547,7 @@ impl Layer {
             Deadline::of(self.members.next_reap(self.cx.config()), Reason::Reap),
             Deadline::of(self.members.next_doubt(), Reason::Suspicion),
             Deadline::of(self.flapping.next_return(), Reason::Suspicion),
+            Deadline::of(self.site_flapping.next_return(), Reason::Suspicion),
             self.recovery.next_deadline(&self.cx),
             Deadline::of(self.cx.queues.next_check(), Reason::Queue),
             Deadline::of(self.cx.outbox.due(), Reason::Queue),
@@ -561,10 +567,13 @@ impl Layer {
         }
     }
 
-    /// Returns the flapping members whose delay has ended to service.
+    /// Returns the flapping members and sites whose delay has ended to service.
     pub(crate) fn end_due_delays(&mut self) {
         while let Some(name) = self.flapping.take_due_return(self.cx.now()) {
-            self.set_reachability(&name, Cause::Answered);
+            self.return_to_service(&name);
+        }
+        while let Some(site) = self.site_flapping.take_due_return(self.cx.now()) {
+            self.return_site(&site);
         }
     }
 

@@ -12,8 +12,9 @@ use alloc::vec::Vec;
 
 use crate::serf::config::Config;
 use crate::serf::member::Member;
+use crate::serf::sites::{SITE_TAG, read_tag};
 use crate::serf::tags::{self, META_MAX, Tags, TagsTooLong};
-use crate::swim::Identity;
+use crate::swim::{Identity, Name, Place};
 
 /// The first byte occurs neither in UTF-8 nor at the start of a MessagePack value.
 const MAGIC: [u8; 2] = [0xc1, b'S'];
@@ -27,6 +28,8 @@ const CALLS: u8 = 4;
 const LINEAGE: u8 = 8;
 /// The version of the agent precedes the mark.
 const VERSION: u8 = 16;
+/// The node has a site, and observes the other members there.
+const SITE: u8 = 32;
 /// The only agent that accepts calls without [`LINEAGE`]. It announces no version.
 const FIRST_AGENT: &str = "0.1.0";
 /// In older versions of the Serf protocol, all bytes of the meta data are the role.
@@ -34,10 +37,13 @@ const MARK_SINCE: u8 = 3;
 
 /// The meta data of a node with these tags. Tags that leave no room get no mark.
 pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong> {
-    let mut meta = tags::encode(config.protocol_version, tags)?;
+    let mut meta = tags::encode(config.protocol_version, &config.announced_tags(tags))?;
     let mut capabilities = STATE | LINEAGE;
     if config.gossip.observers > 0 {
         capabilities |= REACHABILITY;
+    }
+    if config.site.is_some() {
+        capabilities |= SITE;
     }
     if config.accepts_calls {
         capabilities |= CALLS;
@@ -92,6 +98,12 @@ pub(super) fn warning(config: &Config, meta: &[u8]) -> Option<String> {
 /// Whether a member with this meta data takes part in the detection of unreachable members.
 pub(super) fn has_reachability(meta: &[u8]) -> bool {
     has(meta, REACHABILITY)
+}
+
+/// The site of a member with this meta data.
+pub(super) fn place(meta: &[u8]) -> Place {
+    let site = read_tag(meta, SITE_TAG).map(Name::from);
+    Place { site, is_observer: has(meta, SITE) && has_reachability(meta) }
 }
 
 /// Whether a member with this meta data exchanges replicated state, and accepts requests.

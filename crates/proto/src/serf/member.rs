@@ -5,6 +5,7 @@ use alloc::sync::Arc;
 
 use derive_more::Display;
 
+use crate::serf::sites::{SITE_TAG, ZONE_TAG, read_tag};
 use crate::serf::tags::{self, Tags};
 use crate::swim::{Address, Identity, Name, Peer};
 
@@ -116,6 +117,16 @@ impl<I, A> Member<I, A> {
     /// The value of one tag, if the member has it. To read several, call [`Member::tags`] once.
     pub fn tag(&self, key: &str) -> Option<String> {
         self.tags().remove(key)
+    }
+
+    /// The tag `site` in lower case, if it is a [valid name](crate::serf::is_site_name).
+    pub fn site(&self) -> Option<String> {
+        read_tag(&self.meta, SITE_TAG)
+    }
+
+    /// Like [`Member::site`], for the tag `zone`.
+    pub fn zone(&self) -> Option<String> {
+        read_tag(&self.meta, ZONE_TAG)
     }
 }
 

@@ -15,7 +15,7 @@
 //!
 //! | Modules | Content |
 //! |---|---|
-//! | `names`, `tags`, `member`, `condition`, `readiness`, `stats`, `pattern`, `query`, `request`, `state`, `user_event` | plain public types |
+//! | `names`, `tags`, `sites`, `member`, `condition`, `readiness`, `stats`, `pattern`, `query`, `request`, `state`, `user_event` | plain public types |
 //! | `snapshot`, `policy`, `config`, `command`, `event` | the file format, and the interface of a node |
 //! | `lamport`, `message`, `mark`, `deadline` | helpers without state of a node |
 //! | `output`, `context` | time, settings, randomness, counters, broadcast queues and events |
@@ -60,6 +60,7 @@ mod replication;
 mod request;
 mod requests;
 mod resumption;
+mod sites;
 pub mod snapshot;
 pub mod state;
 mod stats;
@@ -86,6 +87,7 @@ pub use query::{INTERNAL_PREFIX, Query, QueryEvent, QueryKey, QueryOutcome, Quer
 #[doc(hidden)]
 pub use readiness::Readiness;
 pub use request::{BODY_MAX, Request, RequestError, RequestKey};
+pub use sites::is_site_name;
 pub use stats::{Gauges, Stats};
 pub use tags::{META_MAX, Tags, TagsTooLong};
 pub use user_event::{EventTooLong, USER_EVENT_MAX};

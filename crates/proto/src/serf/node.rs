@@ -2,7 +2,7 @@
 //!
 //! The node routes inputs and commands to the two layers. It runs the tasks that need both of them.
 
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
@@ -111,6 +111,9 @@ impl Node {
         let mut layer = Layer::new(config, rng, now);
         let mut gossip = Gossip::new(gossip_config, gossip_seed, now, &mut layer)?;
 
+        if let Some(site) = &layer.context().config().site {
+            gossip.set_site(site.as_str().into(), mark::place);
+        }
         warn_of_missing_mark(layer.context_mut(), &gossip.config().meta);
 
         // One byte is the type of a user message. Encryption is never turned on or off, so the result stays
@@ -343,7 +346,13 @@ impl Node {
         self.cx().name()
     }
 
-    /// Tags of this node.
+    /// The other [sites](Config::site) that do not answer, in the order of their names. A site whose members have all
+    /// failed stays in the list until one of them returns, or all are removed.
+    pub fn lost_sites(&self) -> Vec<String> {
+        self.layer.lost_sites().map(ToString::to_string).collect()
+    }
+
+    /// Tags of this node, without its site and its zone.
     pub fn tags(&self) -> &Tags {
         &self.config().tags
     }

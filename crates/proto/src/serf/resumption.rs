@@ -9,6 +9,7 @@ use crate::serf::condition::{Cause, Condition};
 use crate::serf::config::Config;
 use crate::serf::event::{MemberEvent, MemberEventKind};
 use crate::serf::member::{Member, Status, Versions};
+use crate::serf::sites::{SITE_TAG, read_tag};
 use crate::swim::{Address, Identity, Instant, Name};
 use crate::wire::serf::UserEvent;
 use crate::wire::value::messages;
@@ -30,6 +31,7 @@ messages! {
         /// The events that the node has kept back, in their order.
         pub(crate) events: List<'a, SavedEvent<'a>> = Events,
         pub(crate) replica: &'a [u8] = Replica,
+        pub(crate) lost_sites: List<'a, &'a [u8]> = LostSites,
     }
 
     /// How far the node has come since its start.
@@ -114,6 +116,7 @@ impl<'a> SavedMember<'a> {
             b"flapping" => Cause::Flapping,
             b"silent" => Cause::Silent { reporter },
             b"refused" => Cause::Refused { reporter },
+            b"site" => Cause::Site { site: read_tag(self.meta, SITE_TAG).unwrap_or_default() },
             b"left" => Cause::Left,
             b"forced" => Cause::Forced,
             _ => Cause::Reported { reporter: (!self.reporter.is_empty()).then_some(reporter) },

@@ -22,6 +22,10 @@ pub const LABEL_MAX: usize = 255;
 pub const PROTOCOL_MIN: u8 = 1;
 /// Highest supported gossip protocol version.
 pub const PROTOCOL_MAX: u8 = 5;
+/// The default of [`Config::packet_size`], as in HashiCorp's Serf.
+const PACKET_SIZE: usize = 1400;
+/// An MTU of 1,280 without the headers of IPv6 and UDP.
+const TUNNEL_PACKET_SIZE: usize = 1232;
 
 /// The settings of the gossip layer. Start from a profile, such as [`Config::lan`], and change single fields.
 ///
@@ -108,7 +112,8 @@ pub struct Config {
     /// Encryption keys. The first one encrypts, all of them decrypt. Empty by default, which disables encryption: then
     /// every host that reaches the port can read and change the cluster's state.
     pub keys: Vec<Key>,
-    /// Maximum size of a datagram that is filled with gossip, in bytes.
+    /// Maximum size of a datagram that is filled with gossip, in bytes. Default: 1,400. Up to that size, only a single
+    /// large message makes a datagram longer than 1,232 bytes, which pass a tunnel with an MTU of 1,280.
     pub packet_size: usize,
     /// Time after which a node at another address may take over the name of a dead node. Zero for never, unless
     /// the delegate [releases such names](crate::swim::Delegate::releases_dead_names) at once, as the Serf layer does.
@@ -200,7 +205,7 @@ impl Config {
             algorithms: Vec::new(),
             checksums: Vec::new(),
             keys: Vec::new(),
-            packet_size: 1400,
+            packet_size: PACKET_SIZE,
             dead_node_reclaim: Duration::ZERO,
             verify_names: false,
             require_node_names: false,
@@ -208,6 +213,17 @@ impl Config {
             limits: Limits::default(),
             interner: None,
             _non_exhaustive: NonExhaustive,
+        }
+    }
+
+    /// The size up to which datagrams are filled; see [`Config::packet_size`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn usual_packet_size(&self) -> usize {
+        if self.packet_size > PACKET_SIZE {
+            self.packet_size
+        } else {
+            self.packet_size.min(TUNNEL_PACKET_SIZE)
         }
     }
 

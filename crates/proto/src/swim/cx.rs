@@ -93,6 +93,8 @@ fn to_event(notification: &Notification<'_>) -> Option<Event> {
         | Notification::LostUnconfirmed(_)
         | Notification::AnsweredOnlyByStream(_)
         | Notification::UnknownPeer(_)
+        | Notification::SiteLost { .. }
+        | Notification::SiteAnswered(_)
         | Notification::Dead { .. }
         | Notification::Unreachable { .. }
         | Notification::Reachable(_) => return None,

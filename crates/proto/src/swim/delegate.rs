@@ -8,7 +8,7 @@ use core::time::Duration;
 use crate::swim::broadcast::{Backlog, Recipient};
 use crate::swim::certificate::PeerCertificate;
 use crate::swim::finding::Finding;
-use crate::swim::identity::{Address, Identity, Peer};
+use crate::swim::identity::{Address, Identity, Name, Peer};
 use crate::swim::member::{Member, State};
 use crate::swim::time::Instant;
 
@@ -243,4 +243,10 @@ pub enum Notification<'a> {
     /// A member has answered a probe on a stream, but none of its datagrams.
     #[doc(hidden)]
     AnsweredOnlyByStream(&'a Member),
+    /// The members of another site do not answer, apart from the exception. Repeated if that changes.
+    #[doc(hidden)]
+    SiteLost { site: &'a Name, exception: Option<&'a Name> },
+    /// A lost site answers again.
+    #[doc(hidden)]
+    SiteAnswered(&'a Name),
 }

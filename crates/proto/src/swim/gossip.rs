@@ -9,6 +9,7 @@ mod datagrams;
 mod detection;
 mod reachability;
 mod restarts;
+mod sites;
 mod streams;
 
 use alloc::vec::Vec;
@@ -31,6 +32,7 @@ use crate::swim::env::Env;
 use crate::swim::exchange::join::Joins;
 use crate::swim::exchange::schedule::PushPullSchedule;
 use crate::swim::exchange::streams::Streams;
+use crate::swim::identity::Name;
 use crate::swim::link::exposure::warn_of_exposure;
 use crate::swim::link::keyring::Keyring;
 use crate::swim::link::sealer::Link;
@@ -40,12 +42,15 @@ use crate::swim::members::table::Members;
 use crate::swim::members::view::View;
 use crate::swim::pauses::Pauses;
 use crate::swim::pending::PendingCommands;
+use crate::swim::quota::Quota;
 use crate::swim::reachability::inquiry::Inquiries;
 use crate::swim::reachability::observation::Observations;
+use crate::swim::reachability::sites::Sites;
 use crate::swim::reachability::verdicts::Verdicts;
 use crate::swim::rng::Rng;
 use crate::swim::stats::Stats;
 use crate::swim::time::Instant;
+use crate::swim::time_map::TimeMap;
 use crate::swim::timer::{Readers, Timer};
 
 /// The gossip layer of one node. See [`crate::swim::machine`] for how to run it.
@@ -90,6 +95,11 @@ pub struct Gossip {
     inquiries: Inquiries,
     observations: Observations,
     verdicts: Verdicts,
+    sites: Sites,
+    /// When this node has last passed on a warning of each site.
+    site_warnings: TimeMap<Name>,
+    /// Limits the tests of all sites that one silent site causes.
+    site_sweeps: Quota,
     pauses: Pauses,
     reports: SelectiveGossip,
     /// One for each of the [`Readers`].
@@ -150,6 +160,9 @@ impl Gossip {
             inquiries: Inquiries::new(),
             observations: Observations::new(),
             verdicts: Verdicts::default(),
+            sites: Sites::default(),
+            site_warnings: TimeMap::default(),
+            site_sweeps: Quota::new(1),
             pauses: Pauses::default(),
             reports: SelectiveGossip::new(Timer::Reports, Order::NewestFirst),
             state_gossip: [Readers::OfState, Readers::OfParts]
@@ -249,6 +262,7 @@ impl Gossip {
                 let accusation = self.verdicts.time_out(&mut self.env, cx, &self.view, slot);
                 self.send_all(cx, accusation);
             }
+            Timer::Sites => self.advance_sites(cx),
             Timer::Reports => self.send_reports(cx),
             Timer::StateGossip(readers) => self.send_state_gossip(cx, readers),
             Timer::Suspicion(slot) => self.expire_suspicion(cx, slot, due),

@@ -41,13 +41,25 @@ pub struct Suspicion {
     has_evidence: bool,
     /// The number of other members that are not suspected themselves, up to `k`.
     witnesses: u32,
+    /// How often this node has called the member after the timeout, and until when it waits for the answer.
+    last_calls: Option<(u8, Instant)>,
 }
 
 impl Suspicion {
     /// Starts a suspicion with `from` as the first accuser.
     pub fn new(now: Instant, from: Name, k: u32, min: Duration, max: Duration) -> Self {
         let accusers = vec![from];
-        Self { began: now, min, max, k, accusers, is_prolonged: false, has_evidence: false, witnesses: k }
+        Self {
+            began: now,
+            min,
+            max,
+            k,
+            accusers,
+            is_prolonged: false,
+            has_evidence: false,
+            witnesses: k,
+            last_calls: None,
+        }
     }
 
     /// Sets the number of members that can confirm the suspicion.
@@ -70,6 +82,15 @@ impl Suspicion {
         self.has_evidence
     }
 
+    pub(crate) fn last_calls(&self) -> u8 {
+        self.last_calls.map_or(0, |(count, _)| count)
+    }
+
+    /// Counts a call after the timeout. The suspicion then ends at this time.
+    pub(crate) fn await_last_call(&mut self, until: Instant) {
+        self.last_calls = Some((self.last_calls() + 1, until));
+    }
+
     /// Starts the timeout anew. The confirmations stay.
     pub(crate) fn restart(&mut self, now: Instant) {
         self.began = now;
@@ -82,6 +103,9 @@ impl Suspicion {
 
     /// Returns when the suspicion times out, given the confirmations so far.
     pub fn deadline(&self) -> Instant {
+        if let Some((_, until)) = self.last_calls {
+            return until;
+        }
         match self.confirmations() {
             _ if self.is_prolonged => self.began + self.max.max(self.min),
             // If all peers refuse connections, the cause may be the firewall of this node.

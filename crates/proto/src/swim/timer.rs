@@ -27,6 +27,8 @@ pub(crate) enum Timer {
     Observation(Slot),
     /// The next accusation of an unreachable member, or the lapse of the verdict.
     Verdict(Slot),
+    /// The next step of the test of a site, or the next call of a lost one (`reachability/sites.rs`).
+    Sites,
     /// The next round with reports of unreachable members.
     Reports,
     /// The next round with changes of the replicated state.
@@ -57,7 +59,7 @@ impl Timer {
             Self::ProbeTick | Self::Verification => Reason::Probe,
             Self::ProbeUnanswered | Self::ProbeTimeout | Self::ProbeDeadline => Reason::Ack,
             Self::Relay(_) | Self::Check(_) | Self::Ping(_) => Reason::Ack,
-            Self::ProbeRepeat | Self::Inquiry(_) | Self::Observation(_) => Reason::Ack,
+            Self::ProbeRepeat | Self::Inquiry(_) | Self::Observation(_) | Self::Sites => Reason::Ack,
             Self::Suspicion(_) | Self::Verdict(_) | Self::Pause(_) | Self::Claimants => Reason::Suspicion,
             Self::GossipTick | Self::UrgentGossip | Self::Reports | Self::StateGossip(_) => Reason::Gossip,
             Self::Introduction => Reason::Gossip,

@@ -23,6 +23,8 @@ impl Delegate for Layer {
             Notification::Left(_) => {}
             Notification::Unreachable { member, finding } => self.member_unreachable(&member.name, finding),
             Notification::Reachable(member) => self.member_answered(&member.name),
+            Notification::SiteLost { site, exception } => self.site_lost(site, exception),
+            Notification::SiteAnswered(site) => self.site_answered(site),
             Notification::Updated(member) => self.member_updated(member),
             Notification::Conflict { existing, other, .. } => self.name_claimed_twice(existing, other),
             Notification::Message { bytes: [], .. } => {}

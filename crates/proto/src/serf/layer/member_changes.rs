@@ -34,6 +34,7 @@ impl Layer {
             self.report_change(&removal);
         }
 
+        self.site_member_joins(&member.identity);
         let previous = self.members.table().get(name).map(Record::to_member);
         let change = self.members.mark_joined(&mut self.cx, &member.identity);
         self.report_change_from(previous, &change);
@@ -42,6 +43,7 @@ impl Layer {
         if is_flapping {
             self.set_reachability(&member.name, Cause::Flapping);
         }
+        self.apply_site(&member.name);
     }
 
     pub(super) fn member_gone(&mut self, member: &swim::Member, cause: Cause) {
@@ -59,12 +61,17 @@ impl Layer {
         let previous = record.to_member();
         let is_hidden = mark::is_only_difference(record.identity(), &member.identity);
 
+        let before = record.identity().clone();
+        self.site_member_joins(&member.identity);
+
         let Some(change) = self.members.update(&mut self.cx, &member.identity) else { return };
         if is_hidden {
             self.replica.member_changed(&mut self.cx, self.members.table(), &member.name);
         } else {
             self.report_change_from(Some(previous), &change);
         }
+        self.site_member_removed(&before);
+        self.apply_site(&member.name);
     }
 
     pub(super) fn member_unreachable(&mut self, name: &Name, finding: &Finding) {
@@ -74,12 +81,18 @@ impl Layer {
 
     pub(super) fn member_answered(&mut self, name: &Name) {
         let is_flapping = self.flapping.record_answer(&self.cx, name);
-        self.set_reachability(name, if is_flapping { Cause::Flapping } else { Cause::Answered });
+        if is_flapping {
+            self.set_reachability(name, Cause::Flapping);
+        } else {
+            self.return_to_service(name);
+        }
     }
 
     pub(super) fn set_reachability(&mut self, name: &Name, cause: Cause) {
+        let is_covered = matches!(cause, Cause::Site { .. });
         let has_changed = self.members.set_reachability(&mut self.cx, name.as_bytes(), cause);
         if has_changed {
+            self.sites.set_covered(name, is_covered);
             self.replica.member_changed(&mut self.cx, self.members.table(), name);
             self.report_transition(TransitionKind::State, name, None);
         }
@@ -119,6 +132,12 @@ impl Layer {
         cx.outbox.member_event(cx.now(), change);
 
         self.recovery.member_changed(cx, change);
+        if change.is_departure() || change.kind == MemberEventKind::Reap {
+            self.sites.set_covered(name, false);
+        }
+        if matches!(change.kind, MemberEventKind::Leave | MemberEventKind::Reap) {
+            self.site_member_removed(&change.identity);
+        }
         match change.kind {
             MemberEventKind::Reap => self.member_reaped(change),
             MemberEventKind::Update => self.report_transition(TransitionKind::Update, name, previous),

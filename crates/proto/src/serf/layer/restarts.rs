@@ -12,7 +12,7 @@ use crate::serf::member::Status;
 use crate::serf::members::table::Record;
 use crate::serf::message::{Exchange, decode};
 use crate::serf::resumption::{FORMAT, Progress, Resumption, SavedEvent, SavedMember, identity_of};
-use crate::swim::{self, Cx, Gossip, Identity, Instant, State};
+use crate::swim::{self, Cx, Gossip, Identity, Instant, Name, State};
 use crate::wire::codecs::Codecs;
 use crate::wire::serf::{PushPull, UserEvent};
 use crate::wire::{Dialect, List, MessageKind, Writer};
@@ -31,6 +31,7 @@ impl Layer {
         let identities = self.kept_identities();
         let events = self.save_events(&identities);
         let first_state = self.recovery.first_state();
+        let lost_sites: Vec<&[u8]> = self.sites.names().map(Name::as_bytes).collect();
 
         let resumption = Resumption {
             format: FORMAT,
@@ -38,6 +39,7 @@ impl Layer {
             local: local.unwrap_or_default(),
             members: List::of(&members),
             full_state: &full_state,
+            lost_sites: List::of(&lost_sites),
             progress: Progress {
                 has_joined: self.joins.has_joined(),
                 is_merged: first_state.is_merged(),
@@ -107,6 +109,7 @@ impl Layer {
     /// Continues where the predecessor of this node has ended. No event reports what it has reported.
     pub(crate) fn resume(&mut self, gossip: &mut Gossip, resumption: &Resumption<'_>) {
         self.resume_members(gossip, resumption);
+        self.resume_sites(gossip, resumption);
         self.resume_clocks(resumption);
         if resumption.progress.has_joined {
             self.joins.mark_joined();
@@ -129,7 +132,9 @@ impl Layer {
         self.members.add_silently(now, &members);
         gossip.resume(&mut Cx::new(now, self, None), resumption.local.incarnation, &members);
         for (saved, member) in listed.iter().zip(&members) {
-            if saved.is_unreachable {
+            if saved.is_unreachable && saved.cause == b"site" {
+                self.sites.set_covered(&member.name, true);
+            } else if saved.is_unreachable {
                 gossip.resume_verdict(&mut Cx::new(now, self, None), member);
             }
             gossip.resume_pause(saved.name, Instant::from_nanos(saved.pause_end));
@@ -152,6 +157,19 @@ impl Layer {
         self.recovery.member_changed(cx, &change);
         if saved.is_silent {
             self.recovery.member_failed_in_silence(cx, table, identity);
+        }
+    }
+
+    fn resume_sites(&mut self, gossip: &mut Gossip, resumption: &Resumption<'_>) {
+        for site in resumption.lost_sites.iter().map(Name::from) {
+            self.sites.insert(&site, None);
+            gossip.resume_lost_site(&site);
+
+            // The new configuration may have no site, or this one.
+            let own = self.cx.config().site.as_ref();
+            if own.is_none_or(|own| own.as_bytes() == site.as_bytes()) {
+                self.return_site(&site);
+            }
         }
     }
 

@@ -237,10 +237,15 @@ impl Members {
         }
         // The cause of a leave stays: it becomes that of the status `left`.
         let is_leaving = record.status() == Status::Leaving;
+        // The log has one line for a whole site.
+        let is_of_site = matches!(
+            (&cause, record.cause()),
+            (Cause::Site { .. }, _) | (Cause::Answered, Cause::Site { .. })
+        );
         let cause = if is_leaving { record.cause().clone() } else { cause };
         self.table.set_condition(at, Condition { is_unreachable, since: cx.now(), cause });
 
-        if !is_leaving {
+        if !is_leaving && !is_of_site {
             self.log.write_cause(cx, &self.table[at]);
         }
         true

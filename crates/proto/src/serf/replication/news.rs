@@ -13,7 +13,7 @@ use crate::wire::List;
 
 /// Gossips an entry that this node has just stored. `previous` is the member state that it has replaced.
 pub(super) fn spread(cx: &mut Context, set: Set, entry: &Entry, previous: Option<&Entry>) {
-    let room = cx.queues.room();
+    let room = cx.usual_room();
     if entry.size() < room {
         let message = encode(cx, Kind::Entry, 0, set, &WireEntry::of(entry));
         if message.len() <= room {

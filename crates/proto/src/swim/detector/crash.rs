@@ -1,6 +1,6 @@
 //! Crash detection. If a process is gone but its host is up, the host refuses connections at once.
 //!
-//! Each member has observers: the next few members in the ring. They record whether its stream port accepts
+//! Each member has observers: the next few members in the ring, or in its site. They record whether its stream port accepts
 //! connections. They check the member as soon as a peer suspects it or cannot reach it:
 //!
 //! ```text
@@ -215,14 +215,25 @@ impl CrashChecks {
     }
 }
 
-/// The members that this node observes.
+/// The members that this node observes. With sites, the list can lack a few, and repeat others.
 fn observed(config: &Config, view: &View) -> impl Iterator<Item = Slot> {
-    view.members().neighbours(view.me(), RingDirection::Backwards).take(config.observers)
+    let (members, me) = (view.members(), view.me());
+    let in_ring = members.neighbours(me, RingDirection::Backwards).take(config.observers);
+    let wanted_in_site = if members.has_remote_sites() { config.observers } else { 0 };
+    let in_site = members.site_neighbours(me, RingDirection::Backwards).take(wanted_in_site);
+    in_site.chain(in_ring).filter(move |slot| wanted_in_site == 0 || is_observer_of(config, view, *slot))
 }
 
 /// Whether this node observes a member. No node observes a member that is gone.
 pub(crate) fn observes(config: &Config, view: &View, slot: Slot) -> bool {
+    if view.members().has_remote_sites() {
+        return !view.members()[slot].state.is_gone() && is_observer_of(config, view, slot);
+    }
     observed(config, view).any(|other| other == slot)
+}
+
+fn is_observer_of(config: &Config, view: &View, slot: Slot) -> bool {
+    view.members().observers(slot).take(config.observers).any(|observer| observer == view.me())
 }
 
 /// The result of a refused check. A member that has restarted has a higher incarnation, and is not accused.

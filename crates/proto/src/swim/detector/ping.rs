@@ -56,6 +56,7 @@ pub(crate) enum PingOwner {
     Inquiry(Slot),
     Observation { member: Slot, sent: Instant },
     Verdict(Slot),
+    Site,
     Command,
     Relay,
 }

@@ -29,7 +29,7 @@ use crate::swim::config::Config;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Notification;
 use crate::swim::detector::ping::{StreamPing, answers_streams, first_wait, ping_of};
-use crate::swim::detector::round_trips::RoundTrips;
+use crate::swim::detector::round_trips::{RoundTrips, Waits};
 use crate::swim::detector::timed_ping::encode_timed_ping;
 use crate::swim::env::Env;
 use crate::swim::exchange_error::{ExchangeError, ExchangeResult};
@@ -37,7 +37,7 @@ use crate::swim::identity::{Address, LoggedName};
 use crate::swim::log::{Severity, Topic};
 use crate::swim::machine::StreamId;
 use crate::swim::member::{Member, Slot, State};
-use crate::swim::members::table::{Members, RingDirection};
+use crate::swim::members::table::Members;
 use crate::swim::members::update::{Symptom, Unreachable};
 use crate::swim::members::view::View;
 use crate::swim::message::{Outgoing, Piggyback, encode, local_source};
@@ -51,6 +51,8 @@ const NACK_SINCE: u8 = 4;
 const REPEATS_MAX: u32 = 8;
 /// The repetition with which the inquiry begins. The first one makes up for most lost packets.
 const INQUIRY_REPEAT: u32 = 2;
+/// A probe of a distant member lasts this many round trips: one for the ping, and two for the stream.
+const TRAVELS: u32 = 3;
 
 /// Runs one probe at a time, and keeps the health score of the local node.
 #[derive(Debug, Default)]
@@ -62,6 +64,15 @@ pub(crate) struct Prober {
     probes_in_cycle: usize,
     /// Whether a probe tick came while a probe was running.
     is_overdue: bool,
+    /// The first pings of the last two probes. Their acks show a slow path, also after the end of a probe.
+    first_pings: [Option<FirstPing>; 2],
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FirstPing {
+    seq: u32,
+    pub(crate) target: Slot,
+    pub(crate) sent: Instant,
 }
 
 #[derive(Debug)]
@@ -73,6 +84,8 @@ struct Probe {
     deadline: Instant,
     /// The time between two direct pings.
     ack_wait: Duration,
+    /// The time before which no ack is expected.
+    travel: Duration,
     repeats: u32,
     /// The sequence number of the repeated pings. Their acks give no round-trip time.
     repeat_seq: Option<u32>,
@@ -122,6 +135,7 @@ pub(crate) enum RelayChoice {
 #[derive(Debug)]
 pub(crate) struct Repeat {
     pub(crate) ping: Outgoing,
+    pub(crate) is_first: bool,
     pub(crate) is_inquiry_due: bool,
 }
 
@@ -162,6 +176,18 @@ impl Prober {
         if probe.seq == seq || probe.repeat_seq == Some(seq) { Some(probe.target) } else { None }
     }
 
+    /// Returns the first ping of a recent probe with this sequence number, only once.
+    pub(crate) fn take_first_ping(&mut self, seq: u32) -> Option<FirstPing> {
+        self.first_pings.iter_mut().find_map(|ping| ping.take_if(|ping| ping.seq == seq))
+    }
+
+    /// Forgets a member that is no longer in the table.
+    pub(crate) fn forget(&mut self, slot: Slot) {
+        for ping in &mut self.first_pings {
+            ping.take_if(|ping| ping.target == slot);
+        }
+    }
+
     /// Sets the probe tick while other members are known, and cancels it otherwise.
     pub(crate) fn schedule(&self, env: &mut Env, members: &Members) {
         let interval = env.config().probe_interval;
@@ -187,7 +213,12 @@ impl Prober {
     pub(crate) fn ping_again(&mut self, env: &mut Env, members: &Members) -> Option<Outgoing> {
         let probe = self.probe.as_mut()?;
         let is_ending = probe.deadline <= env.now() + probe.ack_wait;
-        if env.config().observers == 0 || is_ending { None } else { probe.repeated_ping(env, members) }
+        let is_early = env.now() < probe.sent + probe.travel;
+        if env.config().observers == 0 || is_ending || is_early {
+            None
+        } else {
+            probe.repeated_ping(env, members)
+        }
     }
 
     /// Counts a probe that is about to begin. Returns true after a cycle: one probe for each present member.
@@ -218,13 +249,14 @@ impl Prober {
         }
 
         let sent = env.now();
-        let dial_at = sent + first_wait(env.config());
-        let timeout = sent + env.config().probe_timeout;
-        let deadline = sent + interval;
-        if dial_at < timeout.min(deadline) && answers_streams(env.config(), member) {
+        let Waits { ack: ack_wait, travel } = round_trips.waits(env.config(), view.members(), target);
+        let dial_at = sent + first_wait(env.config()).max(travel);
+        let timeout = sent + env.config().probe_timeout.max(travel);
+        let deadline = sent + interval.max(travel.saturating_mul(TRAVELS));
+        let is_dial_in_time = (dial_at < timeout || !travel.is_zero()) && dial_at < deadline;
+        if is_dial_in_time && answers_streams(env.config(), member) {
             env.timers.set(Timer::ProbeUnanswered, dial_at);
         }
-        let ack_wait = round_trips.ack_wait(env.config(), target);
         if env.config().observers > 0 && !ack_wait.is_zero() && sent + ack_wait < deadline {
             env.timers.set(Timer::ProbeRepeat, sent + ack_wait);
         }
@@ -233,6 +265,7 @@ impl Prober {
         }
         env.timers.set(Timer::ProbeDeadline, deadline);
 
+        self.first_pings = [self.first_pings[1], Some(FirstPing { seq, target, sent })];
         self.probe = Some(Probe {
             seq,
             target,
@@ -240,6 +273,7 @@ impl Prober {
             sent,
             deadline,
             ack_wait,
+            travel,
             repeats: 0,
             repeat_seq: None,
             needs_inquiry: true,
@@ -272,7 +306,7 @@ impl Prober {
         if probe.repeats < REPEATS_MAX && env.now() + probe.ack_wait < probe.deadline {
             env.set_timer(Timer::ProbeRepeat, probe.ack_wait);
         }
-        Some(Repeat { ping, is_inquiry_due: probe.repeats == INQUIRY_REPEAT })
+        Some(Repeat { ping, is_first: probe.repeats == 1, is_inquiry_due: probe.repeats == INQUIRY_REPEAT })
     }
 
     /// Returns the target if it needs an inquiry, once for each probe.
@@ -330,7 +364,8 @@ impl Prober {
         for slot in choose_relays(env, view, probe.target, choice) {
             let relay = &view.members()[slot];
             let nack = relay.protocol_max() >= NACK_SINCE;
-            if nack {
+            // A missing nack from another site is the fault of the link.
+            if nack && view.members().remote_site(slot).is_none() {
                 probe.expected_nacks += 1;
             }
 
@@ -385,7 +420,7 @@ impl Prober {
         }
 
         let rtt = env.now().since(probe.sent);
-        if !probe.has_asked_relays && rtt <= env.config().probe_timeout {
+        if !probe.has_asked_relays && rtt <= env.config().probe_timeout.max(probe.travel) {
             let payload = ack.payload.as_deref().unwrap_or_default();
             cx.notify(Notification::PingCompleted { member: &members[probe.target], rtt, payload });
             end.round_trip = Some(rtt);
@@ -412,7 +447,10 @@ impl Prober {
 
         let symptom = if probe.has_relayed_ack { Symptom::RelayedAck } else { Symptom::Silence };
         let unreachable = Unreachable { slot: probe.target, incarnation: probe.incarnation, symptom };
-        let missing = if probe.expected_nacks == 0 { 1 } else { probe.expected_nacks - probe.nacks.len() };
+        let missing = match probe.expected_nacks {
+            0 => usize::from(members.remote_site(probe.target).is_none()),
+            expected => expected - probe.nacks.len(),
+        };
         let is_host_silent = !probe.has_host_answered;
         ProbeEnd {
             unreachable: Some(unreachable),
@@ -450,10 +488,17 @@ fn choose_relays(env: &mut Env, view: &View, target: Slot, choice: RelayChoice) 
 
     match choice {
         RelayChoice::Observers => {
-            let observers = members.neighbours(target, RingDirection::Forwards).take(env.config().observers);
+            let observers = members.observers(target).take(env.config().observers);
             observers.filter(|slot| can_relay(*slot, &members[*slot])).take(max).collect()
         }
-        RelayChoice::Random => members.random(view.me(), &mut env.rng, max, &can_relay),
+        RelayChoice::Random => {
+            // A ping within the own site must not depend on the link to another one.
+            let stays_in_site = members.remote_site(target).is_none() && members.is_judged_by_site(target);
+            let fits = |slot: Slot, member: &Member| {
+                can_relay(slot, member) && !(stays_in_site && members.remote_site(slot).is_some())
+            };
+            members.random(view.me(), &mut env.rng, max, &fits)
+        }
     }
 }
 

@@ -5,63 +5,162 @@ use core::time::Duration;
 
 use crate::swim::config::Config;
 use crate::swim::detector::ping::first_wait;
+use crate::swim::identity::Name;
 use crate::swim::member::Slot;
+use crate::swim::members::table::Members;
 
 /// Each measurement moves the mean by this fraction of its difference.
 const MEAN_WEIGHT: u32 = 8;
 
-/// The last round-trip time to each member that has answered this node.
+/// The times to the members that have answered this node.
 #[derive(Debug, Default)]
 pub(crate) struct RoundTrips {
-    last: BTreeMap<Slot, Duration>,
-    /// The moving average over all members. `None` before the first measurement.
-    mean: Option<Duration>,
+    members: BTreeMap<Slot, Times>,
+    /// For the members without times of their own. The key of the own site is `None`.
+    sites: BTreeMap<Option<Name>, Times>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Times {
+    /// The last time to a member, or the moving average of a site. At most the probe timeout.
+    expected: Option<Duration>,
+    /// The last two times, including those of late acks.
+    recent: [Duration; 2],
+}
+
+/// The waits of a probe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Waits {
+    /// The time after which an ack is late.
+    pub(crate) ack: Duration,
+    /// The time before which no ack is expected. Zero for a member nearby.
+    pub(crate) travel: Duration,
+}
+
+impl Times {
+    fn new(time: Duration) -> Self {
+        Self { expected: None, recent: [time; 2] }
+    }
+
+    /// The shorter recent time, with a margin. So one stall of a member extends no wait.
+    fn travel(&self) -> Duration {
+        with_margin(self.recent[0].min(self.recent[1]))
+    }
 }
 
 impl RoundTrips {
-    /// Stores a measurement. One above the probe timeout counts as the probe timeout, which bounds all waits.
-    pub(crate) fn record(&mut self, config: &Config, slot: Slot, time: Duration) {
+    /// Stores the time of an answer that came while this node waited for it.
+    pub(crate) fn record(&mut self, config: &Config, members: &Members, slot: Slot, time: Duration) {
+        let [member, site] = self.add(config, members, slot, time);
+
         let time = time.min(config.probe_timeout);
-        self.last.insert(slot, time);
-        let mean = self.mean.unwrap_or(time);
-        self.mean = Some(mean - mean / MEAN_WEIGHT + time / MEAN_WEIGHT);
+        member.expected = Some(time);
+        let mean = site.expected.unwrap_or(time);
+        site.expected = Some(mean - mean / MEAN_WEIGHT + time / MEAN_WEIGHT);
+    }
+
+    /// Stores the time of a late ack.
+    pub(crate) fn record_late(&mut self, config: &Config, members: &Members, slot: Slot, time: Duration) {
+        self.add(config, members, slot, time);
+    }
+
+    /// Returns the times of the member and of its site.
+    fn add(&mut self, config: &Config, members: &Members, slot: Slot, time: Duration) -> [&mut Times; 2] {
+        let time = time.min(longest(config));
+        let site = self.sites.entry(members.remote_site(slot).cloned()).or_insert(Times::new(time));
+        let member = self.members.entry(slot).or_insert(Times::new(site.recent[1]));
+
+        member.recent = [member.recent[1], time];
+        site.recent = [site.recent[1], time];
+        [member, site]
     }
 
     /// Forgets a member that has moved, or that is no longer in the table.
     pub(crate) fn forget(&mut self, slot: Slot) {
-        self.last.remove(&slot);
+        self.members.remove(&slot);
     }
 
-    pub(crate) fn get(&self, slot: Slot) -> Option<Duration> {
-        self.last.get(&slot).copied()
+    /// Forgets the sites without a member.
+    pub(crate) fn forget_sites(&mut self, members: &Members) {
+        self.sites.retain(|site, _| site.as_ref().is_none_or(|site| members.has_remote_site(site)));
     }
 
-    /// The time after which an ack of this member is late: two round trips, but at least [`first_wait`].
-    pub(crate) fn ack_wait(&self, config: &Config, slot: Slot) -> Duration {
-        let expected = self.get(slot).or(self.mean).unwrap_or_default();
-        expected.saturating_mul(2).clamp(first_wait(config), config.probe_timeout)
+    /// The time in which an answer of this member is expected, if it has answered before.
+    pub(crate) fn get(&self, config: &Config, members: &Members, slot: Slot) -> Option<Duration> {
+        let last = self.members.get(&slot)?.expected?;
+        let travel = self.waits(config, members, slot).travel;
+        Some(if travel > config.probe_timeout { travel } else { last })
     }
+
+    /// An ack is late after two round trips, but not before [`first_wait`]. Only a slower path extends that wait beyond
+    /// the probe timeout.
+    pub(crate) fn waits(&self, config: &Config, members: &Members, slot: Slot) -> Waits {
+        let member = self.members.get(&slot);
+        let site = self.sites.get(&members.remote_site(slot).cloned());
+
+        let expected = member.and_then(|times| times.expected).or(site.and_then(|times| times.expected));
+        let ack =
+            expected.unwrap_or_default().saturating_mul(2).clamp(first_wait(config), config.probe_timeout);
+
+        let travel = member.or(site).map_or(Duration::ZERO, Times::travel);
+        let is_far = travel > config.probe_timeout || members.remote_site(slot).is_some();
+        if is_far { Waits { ack: ack.max(travel), travel } } else { Waits { ack, travel: Duration::ZERO } }
+    }
+
+    pub(crate) fn has_measured(&self, site: &Name) -> bool {
+        self.sites.contains_key(&Some(site.clone()))
+    }
+
+    /// The time in which the members of another site answer.
+    pub(crate) fn travel_to(&self, config: &Config, site: &Name) -> Duration {
+        self.sites.get(&Some(site.clone())).map_or(with_margin(longest(config)), Times::travel)
+    }
+}
+
+/// The longest round trip that the waits follow.
+fn longest(config: &Config) -> Duration {
+    with_margin(config.probe_timeout.saturating_mul(2))
+}
+
+fn with_margin(time: Duration) -> Duration {
+    time.saturating_add(time / 4)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::swim::fixtures::config;
+    use crate::swim::fixtures::{config, env, slot, view};
+
+    const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn wait_follows_the_member_or_else_the_mean() {
-        let [near, far, unknown] = [1, 2, 3].map(Slot::from_index);
-        let ms = Duration::from_millis;
-        let mut round_trips = RoundTrips::default();
-        assert_eq!(round_trips.ack_wait(&config(), unknown), ms(50));
+    fn wait_follows_the_member_or_the_mean_within_its_bounds() {
+        let (config, view) = (config(), view(&mut env(), 4));
+        let mut times = RoundTrips::default();
+        let wait = |times: &RoundTrips, node| times.waits(&config, view.members(), slot(&view, node)).ack;
+        assert_eq!(wait(&times, 1), 50 * MS);
 
-        round_trips.record(&config(), far, ms(160));
-        round_trips.record(&config(), near, ms(0));
+        times.record(&config, view.members(), slot(&view, 1), 80 * MS);
+        assert_eq!([wait(&times, 1), wait(&times, 3)], [160 * MS; 2]);
 
-        let waits = [near, far, unknown].map(|slot| round_trips.ack_wait(&config(), slot));
-        assert_eq!(waits, [ms(50), ms(320), ms(280)]);
+        times.record(&config, view.members(), slot(&view, 2), 5000 * MS);
+        assert_eq!([wait(&times, 2), wait(&times, 3)], [500 * MS, 265 * MS]);
 
-        round_trips.record(&config(), far, ms(9000));
-        assert_eq!(round_trips.get(far), Some(ms(500)));
+        times.forget(slot(&view, 2));
+        assert_eq!(times.get(&config, view.members(), slot(&view, 2)), None);
+    }
+
+    #[test]
+    fn only_two_late_acks_in_a_row_extend_the_waits() {
+        let (config, view) = (config(), view(&mut env(), 2));
+        let (members, peer) = (view.members(), slot(&view, 1));
+        let mut times = RoundTrips::default();
+        times.record(&config, members, peer, MS);
+
+        times.record_late(&config, members, peer, 800 * MS);
+        assert_eq!(times.waits(&config, members, peer), Waits { ack: 50 * MS, travel: Duration::ZERO });
+
+        times.record_late(&config, members, peer, 900 * MS);
+        assert_eq!(times.waits(&config, members, peer), Waits { ack: 1000 * MS, travel: 1000 * MS });
     }
 }

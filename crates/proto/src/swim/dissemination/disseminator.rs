@@ -12,7 +12,7 @@ use crate::swim::env::Env;
 use crate::swim::identity::{Address, Name, Peer};
 use crate::swim::link::codecs::Encoding;
 use crate::swim::link::parts::{PART_OVERHEAD, Parts};
-use crate::swim::link::sealer::Link;
+use crate::swim::link::sealer::{Link, usual_room};
 use crate::swim::member::{Member, Slot, State};
 use crate::swim::members::table::RingDirection;
 use crate::swim::members::view::View;
@@ -155,13 +155,21 @@ impl Disseminator {
         }
     }
 
-    /// Begins a gossip round: chooses a few members that get the queued messages.
-    pub(crate) fn begin_round(&mut self, env: &Env, cx: &Cx<'_>, view: &View, phase: Phase) -> Round {
+    /// Begins a gossip round: chooses a few members that get the queued messages. `is_lost` is true for the members of lost sites.
+    pub(crate) fn begin_round(
+        &mut self,
+        env: &Env,
+        cx: &Cx<'_>,
+        view: &View,
+        phase: Phase,
+        is_lost: impl Fn(Slot) -> bool,
+    ) -> Round {
         let mut targets = Vec::new();
         if phase == Phase::Urgent {
             // Each node also sends new messages to a neighbour in the ring. Random recipients alone miss a
-            // few members.
-            targets.extend(view.members().neighbours(view.me(), self.next_neighbour).next());
+            // few members. The neighbour in its site does not depend on a link.
+            let in_site = view.members().site_neighbours(view.me(), self.next_neighbour);
+            targets.extend(in_site.chain(view.members().neighbours(view.me(), self.next_neighbour)).next());
             self.next_neighbour = match self.next_neighbour {
                 RingDirection::Forwards => RingDirection::Backwards,
                 RingDirection::Backwards => RingDirection::Forwards,
@@ -169,7 +177,9 @@ impl Disseminator {
         }
 
         let wanted = env.config().gossip_nodes - targets.len();
-        let is_eligible = |slot: Slot, member: &Member| !targets.contains(&slot) && gets_gossip(env, member);
+        let is_eligible = |slot: Slot, member: &Member| {
+            !targets.contains(&slot) && gets_gossip(env, member) && !is_lost(slot)
+        };
         let others = view.members().walk(view.me(), &mut self.cursor, wanted, &is_eligible);
         targets.extend(others);
 
@@ -204,7 +214,8 @@ impl Disseminator {
 
         let member = &view.members()[target];
         let encoding = Encoding::for_gossip(env.config(), member);
-        let room = link.gossip_room(env.config(), encoding);
+        let next = self.queue.backlog(PART_OVERHEAD).and(cx.delegate.backlog(USER_OVERHEAD)).next;
+        let room = usual_room(env.config(), link.gossip_room(env.config(), encoding), next);
         let recipient = Recipient { phase: round.selection, ..recipient(view, &member.addr, Some(target)) };
 
         self.parts.clear();
@@ -237,7 +248,7 @@ impl Disseminator {
 
         let member = view.members().find_peer(to);
         let recipient = Recipient { piggybacked: true, counts: true, ..recipient(view, &to.addr, member) };
-        let room = link.piggyback_room(env.config(), &self.parts);
+        let room = usual_room(env.config(), link.piggyback_room(env.config(), &self.parts), 0);
         self.add_broadcasts(cx, recipient, room, transmissions(env, view));
         &self.parts
     }

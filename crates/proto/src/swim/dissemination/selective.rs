@@ -11,7 +11,7 @@ use crate::swim::dissemination::queue::{Order, TransmitQueue, retransmit_limit};
 use crate::swim::env::Env;
 use crate::swim::identity::{Name, Peer};
 use crate::swim::link::parts::{PART_OVERHEAD, Parts};
-use crate::swim::link::sealer::Link;
+use crate::swim::link::sealer::{Link, usual_room};
 use crate::swim::member::{Member, Slot};
 use crate::swim::members::table::RingDirection;
 use crate::swim::members::view::View;
@@ -74,10 +74,11 @@ impl SelectiveGossip {
         let is_recipient = |slot: Slot, member: &Member| !member.state.is_gone() && is_reader(slot, member);
         let recipients = self.choose_recipients(env, view, &is_recipient);
 
-        let room = link.broadcast_max(env.config()) + PART_OVERHEAD;
+        let most = link.broadcast_max(env.config()) + PART_OVERHEAD;
         let transmissions = retransmit_limit(env.config().retransmit_mult, view.members().known());
         let mut datagrams = Vec::new();
         for slot in recipients {
+            let room = usual_room(env.config(), most, self.queue.backlog(PART_OVERHEAD).next);
             let mut parts = Parts::default();
             self.queue
                 .take(Recipient::ANY, PART_OVERHEAD, room, transmissions, |message| parts.push(message));
@@ -96,7 +97,7 @@ impl SelectiveGossip {
         datagrams
     }
 
-    /// One neighbour in the ring, and random members. Random recipients alone miss a few members.
+    /// One neighbour in the ring, in the own site if possible, and random members. Random recipients alone miss a few members.
     fn choose_recipients(
         &mut self,
         env: &mut Env,
@@ -108,9 +109,9 @@ impl SelectiveGossip {
             if self.rounds.is_multiple_of(2) { RingDirection::Backwards } else { RingDirection::Forwards };
 
         let members = view.members();
-        let Some(neighbour) =
-            members.neighbours(view.me(), direction).find(|slot| fits(*slot, &members[*slot]))
-        else {
+        let mut neighbours =
+            members.site_neighbours(view.me(), direction).chain(members.neighbours(view.me(), direction));
+        let Some(neighbour) = neighbours.find(|slot| fits(*slot, &members[*slot])) else {
             return Vec::new();
         };
 

@@ -53,6 +53,10 @@ impl Gossip {
         accusation: &Accusation<'_>,
         evidence: Evidence,
     ) {
+        if self.accused_from_afar(accusation).is_some() {
+            return self.apply_suspect(cx, accusation);
+        }
+
         let own = self.view.local().incarnation;
         let has_missed_refutation = accusation.incarnation < own;
         self.apply_dead(cx, accusation, evidence);
@@ -149,6 +153,10 @@ impl Gossip {
     }
 
     pub(super) fn expire_suspicion(&mut self, cx: &mut Cx<'_>, slot: Slot, due: Instant) {
+        if self.call_before_death(cx, slot) {
+            return;
+        }
+
         let last_answer = self.recovery.last_answer();
         let Some(expiry) = self.view.expire_suspicion(&mut self.env, cx, slot, due, last_answer) else {
             return;
@@ -197,6 +205,7 @@ impl Gossip {
             Change::Gone(slot) => {
                 self.recovery.schedule_invitation(&mut self.env, &self.view.members()[slot]);
                 self.end_verdict(cx, slot);
+                self.sites.member_gone(&mut self.env, self.view.members(), slot);
             }
             Change::Refuted => self.prober.change_health(self.env.config(), 1),
         }
@@ -209,6 +218,8 @@ impl Gossip {
             self.disseminator.withdraw(&forgotten.member.name);
             self.checks.forget_port(forgotten.slot);
             self.round_trips.forget(forgotten.slot);
+            self.prober.forget(forgotten.slot);
+            self.sites.forget(forgotten.slot);
         }
     }
 

@@ -12,7 +12,7 @@ use crate::swim::member::Member;
 use crate::swim::message::{Outgoing, Piggyback, read_evidence};
 use crate::swim::origin::Origin;
 use crate::swim::pauses::read_pause;
-use crate::swim::reachability::messages::{read_report, requests_observation};
+use crate::swim::reachability::messages::{read_report, read_warning, requests_observation};
 use crate::swim::timer::Readers;
 use crate::wire::error::Malformed;
 use crate::wire::msgpack::Reader;
@@ -61,10 +61,15 @@ impl Gossip {
                 }
             }
             Kind::Ack => self.receive_ack(cx, from, &Ack::read(reader)?),
-            Kind::Nack => match read_report(body) {
-                Some(verdict) => self.receive_report(cx, from, verdict),
-                None => self.receive_nack(cx, from, Nack::read(reader)?),
-            },
+            Kind::Nack => {
+                if let Some(verdict) = read_report(body) {
+                    self.receive_report(cx, from, verdict);
+                } else if let Some(warning) = read_warning(body) {
+                    self.receive_warning(cx, warning);
+                } else {
+                    self.receive_nack(cx, from, Nack::read(reader)?);
+                }
+            }
             Kind::Alive => self.receive_alive(cx, from, &Alive::read(reader)?, read_pause(body)),
             Kind::Suspect => self.receive_suspect(cx, from, &Accusation::read(reader)?),
             Kind::Dead => self.receive_dead(cx, from, &Accusation::read(reader)?, read_evidence(body)),
@@ -107,7 +112,8 @@ impl Gossip {
     }
 
     pub(super) fn run_gossip_round(&mut self, cx: &mut Cx<'_>, phase: Phase) {
-        let mut round = self.disseminator.begin_round(&self.env, cx, &self.view, phase);
+        let is_lost = |slot| self.sites.is_lost(self.view.members(), slot);
+        let mut round = self.disseminator.begin_round(&self.env, cx, &self.view, phase, is_lost);
         while let Some(datagram) =
             self.disseminator.next_datagram(&self.env, cx, &self.view, &self.link, &mut round)
         {
@@ -121,7 +127,9 @@ impl Gossip {
             Readers::OfState => cx.delegate.reads_state(member),
             Readers::OfParts => cx.delegate.reads_parts(member),
         };
-        let is_reader = |slot, member: &Member| reads(member) && !self.verdicts.contains(slot);
+        let is_reader = |slot, member: &Member| {
+            reads(member) && !self.verdicts.contains(slot) && !self.sites.is_lost(self.view.members(), slot)
+        };
 
         let gossip = &mut self.state_gossip[readers as usize];
         let datagrams = gossip.run_round(&mut self.env, &self.view, &self.link, is_reader);

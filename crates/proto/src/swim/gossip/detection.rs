@@ -26,6 +26,8 @@ impl Gossip {
             self.dial_ping(ping);
         }
 
+        self.watch_sites(cx);
+
         let may_begin = self.prober.record_tick();
         if may_begin {
             self.begin_probe(cx);
@@ -59,6 +61,11 @@ impl Gossip {
     pub(super) fn repeat_probe(&mut self, cx: &mut Cx<'_>) {
         let Some(repeat) = self.prober.repeat(&mut self.env, self.view.members()) else { return };
         self.send(cx, repeat.ping);
+        if repeat.is_first
+            && let Some(target) = self.prober.target()
+        {
+            self.test_site_of(cx, target);
+        }
         if repeat.is_inquiry_due {
             self.inquire_into_probe_target(cx);
         }
@@ -133,6 +140,7 @@ impl Gossip {
             .or_else(|| self.pending.has_ping(seq).then_some(PingOwner::Command))
             .or_else(|| self.responder.has_relay(seq).then_some(PingOwner::Relay))
             .or_else(|| self.verdicts.member_of(seq).map(PingOwner::Verdict))
+            .or_else(|| self.sites.has_ping(seq).then_some(PingOwner::Site))
     }
 
     /// Handles a refused connection for a stream ping.
@@ -143,6 +151,7 @@ impl Gossip {
                 self.begin_check(cx, target);
             }
             Some(PingOwner::Inquiry(slot)) => self.inquiries.record_refusal(slot),
+            Some(PingOwner::Site) => self.end_site_ping(cx, seq, None),
             // The host of a paused member has power. The inquirer may have missed the pause, or its own refusal.
             Some(PingOwner::Observation { member, .. }) if self.pauses.is_paused(member) => {
                 self.record_contact(cx, member, None);
@@ -202,14 +211,21 @@ impl Gossip {
     }
 
     pub(super) fn receive_ack(&mut self, cx: &mut Cx<'_>, from: &Address, ack: &Ack<'_>) {
-        let Some(owner) = self.owner_of(ack.seq) else { return };
+        let Some(owner) = self.owner_of(ack.seq) else { return self.record_late_ack(from, ack) };
         match owner {
             PingOwner::Probe(target) => self.receive_probe_ack(cx, from, ack, target),
             PingOwner::Check => {
                 self.record_answer(cx);
                 self.end_check(ack.seq);
             }
-            PingOwner::Inquiry(slot) => self.inquiries.end(&mut self.env, slot),
+            PingOwner::Inquiry(slot) => {
+                self.inquiries.end(&mut self.env, slot);
+                // While a site is lost, a small site may receive no other answer.
+                if self.sites.has_lost() {
+                    self.record_answer(cx);
+                }
+            }
+            PingOwner::Site => self.end_site_ping(cx, ack.seq, Some(from)),
             PingOwner::Observation { member, sent } => {
                 self.record_contact(cx, member, Some(self.env.now().since(sent)));
             }
@@ -233,10 +249,24 @@ impl Gossip {
         if let Some(seq) = self.checks.seq_of(&self.view.members()[target]) {
             self.end_check(seq);
         }
+        match end.round_trip {
+            Some(_) => _ = self.prober.take_first_ping(ack.seq),
+            None => self.record_late_ack(from, ack),
+        }
         self.record_contact(cx, target, end.round_trip);
         self.verdicts.record_ack(&mut self.env, target);
         self.record_answer(cx);
         self.finish_probe(cx, end);
+    }
+
+    /// Measures the round trip of a probe's first ping, if the member itself has sent the ack.
+    fn record_late_ack(&mut self, from: &Address, ack: &Ack<'_>) {
+        let Some(ping) = self.prober.take_first_ping(ack.seq) else { return };
+        let members = self.view.members();
+        if from.same_socket(&members[ping.target].addr) {
+            let time = self.env.now().since(ping.sent);
+            self.round_trips.record_late(self.env.config(), members, ping.target, time);
+        }
     }
 
     pub(super) fn receive_nack(&mut self, cx: &mut Cx<'_>, from: &Address, nack: Nack) {
@@ -255,7 +285,7 @@ impl Gossip {
         }
     }
 
-    fn record_answer(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn record_answer(&mut self, cx: &mut Cx<'_>) {
         let accusations = self.recovery.record_answer(&self.env, &self.view);
         self.send_all(cx, accusations);
     }

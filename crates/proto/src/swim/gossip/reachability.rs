@@ -25,11 +25,14 @@ impl Gossip {
     }
 
     pub(super) fn inquire(&mut self, cx: &mut Cx<'_>, slot: Slot, trigger: Trigger) {
-        if !self.detects_unreachable(cx) || self.verdicts.contains(slot) {
+        let members = self.view.members();
+        let is_decided = self.verdicts.contains(slot) || self.sites.is_lost(members, slot);
+        if !self.detects_unreachable(cx) || is_decided {
             return;
         }
 
-        let subject = Subject { slot, trigger, ack_wait: self.round_trips.ack_wait(self.env.config(), slot) };
+        let ack_wait = self.round_trips.waits(self.env.config(), members, slot).ack;
+        let subject = Subject { slot, trigger, ack_wait };
         let pings = self.inquiries.begin(&mut self.env, cx, &self.view, subject);
         self.send_pings(cx, pings);
     }
@@ -46,20 +49,29 @@ impl Gossip {
 
     /// Observes a member for the inquiry of a peer. Returns false if this node is not one of its observers.
     pub(super) fn observe(&mut self, cx: &mut Cx<'_>, request: &IndirectPing<'_>) -> bool {
+        let members = self.view.members();
+        let is_from_afar =
+            members.find(request.source.node).is_some_and(|it| members.remote_site(it).is_some());
         let Some(request) = observation::Request::new(self.env.config(), cx, &self.view, request) else {
             return false;
         };
 
-        let round_trip = self.round_trips.get(request.target);
-        let pings = self.observations.request(&mut self.env, self.view.members(), request, round_trip);
+        let target = request.target;
+        let round_trip = self.round_trips.get(self.env.config(), members, target);
+        let pings = self.observations.request(&mut self.env, members, request, round_trip);
         self.send_pings(cx, pings);
+
+        // The own site would ignore the report of the requester.
+        if is_from_afar {
+            self.inquire_in_site(cx, target, Trigger::Sweep);
+        }
         true
     }
 
     /// Records that a member has sent an ack, or that its host has accepted a connection.
     pub(super) fn record_contact(&mut self, cx: &mut Cx<'_>, slot: Slot, round_trip: Option<Duration>) {
         if let Some(time) = round_trip {
-            self.round_trips.record(self.env.config(), slot, time);
+            self.round_trips.record(self.env.config(), self.view.members(), slot, time);
         }
 
         self.inquiries.end(&mut self.env, slot);
@@ -68,6 +80,11 @@ impl Gossip {
     }
 
     pub(super) fn declare_unreachable(&mut self, cx: &mut Cx<'_>, confirmed: Confirmed) {
+        // The verdict on its site covers the member.
+        if self.sites.is_silent(self.view.members(), confirmed.slot) {
+            return;
+        }
+
         let member = self.view.members()[confirmed.slot].clone();
         let me = self.view.local().name.clone();
         let accusation =
@@ -78,6 +95,8 @@ impl Gossip {
     pub(super) fn receive_report(&mut self, cx: &mut Cx<'_>, from: &Address, verdict: Verdict<'_>) {
         if verdict.node == self.env.config().name.as_bytes() {
             self.receive_suspect(cx, from, &verdict.accusation());
+        } else if let Some(slot) = self.accused_from_afar(&verdict.accusation()) {
+            self.inquire_in_site(cx, slot, Trigger::Peer);
         } else if self.detects_unreachable(cx) {
             self.apply_verdict(cx, verdict);
         }
@@ -110,8 +129,11 @@ impl Gossip {
     }
 
     pub(super) fn send_reports(&mut self, cx: &Cx<'_>) {
-        let is_reader =
-            |slot, member: &Member| cx.detects_unreachable(member) && !self.verdicts.contains(slot);
+        let is_reader = |slot, member: &Member| {
+            cx.detects_unreachable(member)
+                && !self.verdicts.contains(slot)
+                && !self.sites.is_lost(self.view.members(), slot)
+        };
         let datagrams = self.reports.run_round(&mut self.env, &self.view, &self.link, is_reader);
         self.send_selective(&datagrams);
     }

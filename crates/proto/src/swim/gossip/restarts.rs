@@ -13,7 +13,7 @@ use crate::swim::message::{Broadcast, Outgoing, Piggyback, Verdict, encode_alive
 use crate::swim::time::Instant;
 use crate::wire::swim::{Accusation, Alive};
 
-/// The members that receive a pause and its end directly. Its observers are the first of them, and must not miss it.
+/// The members that receive a pause and its end directly. So do the observers, which must not miss it.
 const NEIGHBOURS: usize = 16;
 
 impl Gossip {
@@ -68,7 +68,14 @@ impl Gossip {
         let local = self.view.local();
         let message = (self.pauses.announcement(self.env.now(), me, local))
             .unwrap_or_else(|| encode_alive(&Claim::alive(local, local.incarnation)));
-        let announcements: Vec<Outgoing> = (members.neighbours(me, RingDirection::Forwards).take(NEIGHBOURS))
+        let mut recipients: Vec<Slot> =
+            members.neighbours(me, RingDirection::Forwards).take(NEIGHBOURS).collect();
+        for observer in members.observers(me).take(self.env.config().observers) {
+            if !recipients.contains(&observer) {
+                recipients.push(observer);
+            }
+        }
+        let announcements: Vec<Outgoing> = (recipients.into_iter())
             .map(|slot| Outgoing {
                 to: members[slot].peer(),
                 message: message.clone(),

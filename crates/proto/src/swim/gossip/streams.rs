@@ -74,6 +74,7 @@ impl Gossip {
             let is_round_trip = !purpose.is_push_pull() && time <= self.env.config().probe_timeout;
             let round_trip = if is_round_trip { Some(time) } else { None };
             self.record_contact(cx, slot, round_trip);
+            self.record_site_answer(cx, slot);
         }
         if let Purpose::Ping(seq) = purpose {
             self.checks.end_with_connection(&mut self.env, seq);

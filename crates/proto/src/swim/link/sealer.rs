@@ -292,6 +292,13 @@ fn outgoing_key<'k>(keyring: &'k Keyring, config: &Config) -> Option<&'k Key> {
     if config.verify_outgoing { keyring.primary() } else { None }
 }
 
+/// The part of the room in a datagram that is filled: that of the [usual size](Config::usual_packet_size), unless the
+/// next message needs more.
+pub(crate) fn usual_room(config: &Config, room: usize, next: usize) -> usize {
+    let usual = room.saturating_sub(config.packet_size - config.usual_packet_size());
+    usual.max(next).min(room)
+}
+
 /// The bytes of a datagram that are left after the label, the compound header and `used` bytes.
 fn room(config: &Config, used: usize) -> usize {
     let label = if config.label.is_empty() { 0 } else { LABEL_OVERHEAD + config.label.len() };

@@ -6,6 +6,7 @@
 mod admission;
 mod departed;
 pub(super) mod incarnation;
+pub(super) mod sites;
 mod suspicions;
 pub(super) mod table;
 pub(super) mod update;

@@ -18,9 +18,13 @@ use slab::Slab;
 use crate::swim::identity::{Address, Identity, Name, Peer};
 use crate::swim::limits::{ACCUSER_MAX, USUAL_CLAIM_MAX};
 use crate::swim::member::{Member, Slot, State};
+use crate::swim::members::sites::{PlaceReader, SiteIndex};
 use crate::swim::origin::fnv1a;
 use crate::swim::rng::Rng;
 use crate::swim::time::Instant;
+
+/// The observers that a site needs to judge a member: one inquires, and one confirms.
+const SITE_OBSERVERS_MIN: usize = 2;
 
 fn ring_hash(name: &[u8]) -> u32 {
     // The finalizer of SplitMix64 spreads names that differ only in their last digits over the whole ring.
@@ -71,6 +75,8 @@ pub struct Members {
     counts: [usize; State::Left as usize + 1],
     /// The total size of all oversized announcements, in bytes.
     oversized: usize,
+    /// `None` if the local node has no site.
+    sites: Option<SiteIndex>,
 }
 
 /// The size of an announcement in bytes if it exceeds [`USUAL_CLAIM_MAX`], else 0.
@@ -92,6 +98,9 @@ impl Members {
 
     /// Replaces the identity that a member announced. The name must stay the same.
     pub(super) fn set_identity(&mut self, slot: Slot, identity: Arc<Identity>) {
+        if let Some(sites) = &mut self.sites {
+            sites.set(slot, &identity.meta);
+        }
         self.oversized += oversized(&identity);
         let old = mem::replace(&mut self[slot].identity, identity);
         self.oversized -= oversized(&old);
@@ -196,6 +205,9 @@ impl Members {
         self.counts[member.state as usize] += 1;
         self.oversized += oversized(&member.identity);
         let slot = Slot::from_index(self.slots.insert(member));
+        if let Some(sites) = &mut self.sites {
+            sites.set(slot, &self.slots[slot.index()].meta);
+        }
 
         let hash = |slot: &Slot| self.hasher.hash_one(self.slots[slot.index()].name.as_bytes());
         self.by_name.insert_unique(hash(&slot), slot, hash);
@@ -228,6 +240,9 @@ impl Members {
         let member = self.slots.remove(slot.index());
         self.counts[member.state as usize] -= 1;
         self.oversized -= oversized(&member.identity);
+        if let Some(sites) = &mut self.sites {
+            sites.remove(slot);
+        }
 
         let hash = self.hasher.hash_one(member.name.as_bytes());
         if let Ok(entry) = self.by_name.find_entry(hash, |other| *other == slot) {
@@ -292,6 +307,70 @@ impl Members {
     fn position(&self, slot: Slot) -> usize {
         let key = self.ring_key(slot);
         self.ring.partition_point(|other| self.ring_key(*other) < key)
+    }
+}
+
+/// Sites. For a node without a site, all members are in its own one.
+impl Members {
+    /// Gives the local node a site.
+    pub(super) fn index_sites(&mut self, own: Name, read: PlaceReader) {
+        let mut sites = SiteIndex::new(own, read);
+        for slot in &self.ring {
+            sites.set(*slot, &self[*slot].meta);
+        }
+        self.sites = Some(sites);
+    }
+
+    /// The site of a member, unless it is that of the local node.
+    pub(crate) fn remote_site(&self, slot: Slot) -> Option<&Name> {
+        self.sites.as_ref()?.place(slot).site.as_ref()
+    }
+
+    /// The other sites with a known member.
+    pub(crate) fn remote_sites(&self) -> impl Iterator<Item = &Name> {
+        self.sites.iter().flat_map(SiteIndex::remote_sites)
+    }
+
+    pub(crate) fn has_remote_sites(&self) -> bool {
+        self.remote_sites().next().is_some()
+    }
+
+    pub(crate) fn has_remote_site(&self, site: &Name) -> bool {
+        self.sites.as_ref().is_some_and(|sites| sites.contains(site))
+    }
+
+    /// The members of another site that are not gone.
+    pub(crate) fn present_in(&self, site: &Name) -> impl Iterator<Item = Slot> {
+        let fits = move |slot: &Slot| self.remote_site(*slot) == Some(site) && !self[*slot].state.is_gone();
+        self.ring.iter().copied().filter(fits)
+    }
+
+    /// The [neighbours](Members::neighbours) in the site of `from`.
+    pub(crate) fn site_neighbours(&self, from: Slot, direction: RingDirection) -> impl Iterator<Item = Slot> {
+        let site = self.remote_site(from);
+        self.neighbours(from, direction).filter(move |slot| self.remote_site(*slot) == site)
+    }
+
+    /// Whether the observers of a member are those of its site.
+    pub(crate) fn is_judged_by_site(&self, slot: Slot) -> bool {
+        if !self.has_remote_sites() {
+            return false;
+        }
+        let neighbours = self.site_neighbours(slot, RingDirection::Forwards);
+        neighbours.filter(|other| self.is_site_observer(*other)).nth(SITE_OBSERVERS_MIN - 1).is_some()
+    }
+
+    /// The members that can observe a member. The first few are its observers.
+    pub(crate) fn observers(&self, of: Slot) -> impl Iterator<Item = Slot> {
+        let is_judged_by_site = self.is_judged_by_site(of);
+        self.neighbours(of, RingDirection::Forwards).filter(move |slot| {
+            !is_judged_by_site
+                || (self.remote_site(*slot) == self.remote_site(of) && self.is_site_observer(*slot))
+        })
+    }
+
+    fn is_site_observer(&self, slot: Slot) -> bool {
+        self.sites.as_ref().is_some_and(|sites| sites.place(slot).is_observer)
     }
 }
 

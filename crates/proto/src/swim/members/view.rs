@@ -24,13 +24,14 @@ use crate::swim::delegate::{Claim, Notification};
 use crate::swim::env::Env;
 use crate::swim::exchange_error::ExchangeResult;
 use crate::swim::finding::{Evidence, Finding};
-use crate::swim::identity::{Address, Identity, LoggedName, Peer};
+use crate::swim::identity::{Address, Identity, LoggedName, Name, Peer};
 use crate::swim::limits::{ACCUSER_MAX, CLAIM_MAX};
 use crate::swim::log::{Severity, Topic};
 use crate::swim::member::{Member, Slot, State};
 use crate::swim::members::admission::{self, NETWORK_NOT_ALLOWED};
 use crate::swim::members::departed::Departed;
 use crate::swim::members::incarnation::{INCARNATION_TRUSTED, IncarnationLimit};
+use crate::swim::members::sites::PlaceReader;
 use crate::swim::members::suspicions::Suspicions;
 use crate::swim::members::table::{Forgotten, Members};
 use crate::swim::members::update::{AliveOutcome, Change, Expiry, Symptom, Unreachable, Update};
@@ -117,6 +118,11 @@ impl View {
     /// Adds the unknown ones of `members`, without claims.
     pub(crate) fn add_members(&mut self, config: &Config, members: &[Member]) {
         self.members.extend(members, config.limits.max_members);
+    }
+
+    /// Gives the local node a site.
+    pub(crate) fn index_sites(&mut self, own: Name, read: PlaceReader) {
+        self.members.index_sites(own, read);
     }
 
     /// Builds the index for [`Members::has_host`], unless it exists.
@@ -467,6 +473,17 @@ impl View {
             Symptom::Refusal => self.suspicions.update(env, slot, Suspicion::add_evidence),
         }
         update
+    }
+
+    /// Delays the end of a suspicion without evidence, for a last call of the member. Returns false after `calls` of them.
+    pub(crate) fn delay_expiry(&mut self, env: &mut Env, slot: Slot, calls: u8, delay: Duration) -> bool {
+        let is_delayed =
+            self.suspicions.get(slot).is_some_and(|it| !it.has_evidence() && it.last_calls() < calls);
+        if is_delayed {
+            let until = env.now() + delay;
+            self.suspicions.update(env, slot, |suspicion| suspicion.await_last_call(until));
+        }
+        is_delayed
     }
 
     /// Declares a suspected member dead. `due` is the time at which its suspicion timed out. `last_answer` is

@@ -52,7 +52,7 @@ pub(crate) enum Trigger {
     Probe,
     /// A peer suspects the member, or has requested an indirect ping.
     Peer,
-    /// Another member is unreachable. Most members answer, so the inquiry begins with a ping alone.
+    /// Another member is unreachable, or another site cannot test this one. Most members answer, so the inquiry begins with a ping alone.
     Sweep,
 }
 
@@ -158,7 +158,7 @@ impl Inquiries {
         }
         self.next_sweep = env.now() + env.config().probe_interval.max(env.config().probe_timeout);
 
-        let previous = view.members().neighbours(view.me(), RingDirection::Backwards);
+        let previous = view.members().site_neighbours(view.me(), RingDirection::Backwards);
         previous.filter(|slot| !verdicts.contains(*slot)).take(SWEPT).collect()
     }
 
@@ -272,7 +272,7 @@ impl Inquiry {
 /// The observers of a member, other than this node. Those that answer sooner and dial come first.
 fn choose_observers(env: &Env, cx: &Cx<'_>, view: &View, slot: Slot) -> Vec<Observer> {
     let members = view.members();
-    let observers = members.neighbours(slot, RingDirection::Forwards).take(env.config().observers);
+    let observers = members.observers(slot).take(env.config().observers);
 
     let mut others: Vec<Slot> = observers.filter(|observer| *observer != view.me()).collect();
     others.sort_by_key(|observer| !cx.detects_unreachable(&members[*observer]));
@@ -283,7 +283,7 @@ fn choose_observers(env: &Env, cx: &Cx<'_>, view: &View, slot: Slot) -> Vec<Obse
 /// then made no inquiry.
 pub(crate) fn is_inquirer(cx: &Cx<'_>, view: &View, slot: Slot) -> bool {
     let members = view.members();
-    let next = members.neighbours(slot, RingDirection::Forwards);
+    let next = members.observers(slot);
     next.filter(|other| cx.detects_unreachable(&members[*other]))
         .take(INQUIRERS)
         .any(|other| other == view.me())

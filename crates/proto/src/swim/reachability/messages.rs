@@ -1,7 +1,7 @@
-//! The request for an observation, and the report of an unreachable member.
+//! The request for an observation, the report of an unreachable member, and the warning of a silent site.
 //!
 //! Each is a message of HashiCorp's Serf with one more key, which its nodes ignore. They relay the request as
-//! an indirect ping, and drop the report as a nack without a probe.
+//! an indirect ping, and drop the others as nacks without a probe.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -29,6 +29,15 @@ messages! {
     struct Report<'a> {
         seq: u32 = SeqNo,
         verdict: Option<Verdict<'a>> = Unreachable,
+    }
+
+    /// Like a [`Report`]. Its receiver tests the site.
+    #[derive(Copy)]
+    pub(crate) struct SiteWarning<'a> {
+        seq: u32 = SeqNo,
+        pub(crate) site: &'a [u8] = SilentSite,
+        /// How many more nodes may pass the warning on.
+        pub(crate) hops: u8 = Hops,
     }
 }
 
@@ -59,6 +68,15 @@ pub(crate) fn read_report(body: &[u8]) -> Option<Verdict<'_>> {
     Report::read(&mut Reader::new(body)).ok()?.verdict
 }
 
+pub(crate) fn encode_warning(site: &[u8], hops: u8) -> Vec<u8> {
+    encode(Kind::Nack, &SiteWarning { seq: 0, site, hops })
+}
+
+/// The warning in the body of a nack, if the nack is one.
+pub(crate) fn read_warning(body: &[u8]) -> Option<SiteWarning<'_>> {
+    SiteWarning::read(&mut Reader::new(body)).ok().filter(|warning| !warning.site.is_empty())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -76,6 +94,15 @@ mod tests {
         assert_eq!((ping.seq, ping.node, ping.nack, ping.source.node), (7, &b"n1"[..], true, &b"n0"[..]));
         assert!(requests_observation(&request[1..]));
         assert!(!requests_observation(&encode(Kind::IndirectPing, &ping)[1..]));
+    }
+
+    #[test]
+    fn warning_is_a_valid_nack_and_no_report() {
+        let warning = encode_warning(b"fra", 3);
+
+        assert_eq!(Nack::read(&mut Reader::new(&warning[1..])), Ok(Nack { seq: 0 }));
+        assert_eq!(read_report(&warning[1..]), None);
+        assert_eq!(read_warning(&warning[1..]).map(|it| (it.site, it.hops)), Some((&b"fra"[..], 3)));
     }
 
     #[test]

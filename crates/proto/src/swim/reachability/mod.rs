@@ -15,6 +15,7 @@
 //! | [`inquiry::Inquiries`] | asks the observers of a silent member, and counts their answers |
 //! | [`observation::Observations`] | tests a member for the inquiry of another node |
 //! | [`verdicts::Verdicts`] | stores the unreachable members, and asks them to refute |
+//! | [`sites::Sites`] | tests another site as a whole, and calls it while it is lost |
 //!
 //! Only nodes for which [`Delegate::detects_unreachable`](crate::swim::Delegate::detects_unreachable) is true
 //! run these parts. HashiCorp's nodes serve as slower observers, and can be unreachable themselves.
@@ -22,5 +23,6 @@
 pub(super) mod inquiry;
 pub(super) mod messages;
 pub(super) mod observation;
+pub(super) mod sites;
 mod timing;
 pub(super) mod verdicts;

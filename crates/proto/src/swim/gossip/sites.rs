@@ -1,0 +1,169 @@
+//! The tests of other sites, and the rule that a site judges its own members.
+
+use alloc::vec::Vec;
+
+use super::Gossip;
+use crate::swim::cx::Cx;
+use crate::swim::identity::{Address, Name};
+use crate::swim::member::Slot;
+use crate::swim::members::sites::PlaceReader;
+use crate::swim::members::table::RingDirection;
+use crate::swim::message::direct_accusation;
+use crate::swim::reachability::inquiry::Trigger;
+use crate::swim::reachability::messages::{SiteWarning, encode_warning};
+use crate::wire::swim::{Accusation, Kind};
+
+/// How often a warning is passed on. Each node sends it to more than ten others, so that is enough for any cluster.
+const WARNING_HOPS: u8 = 8;
+/// The calls of a suspected member of the own site before its death. It answers the second one directly.
+const LAST_CALLS: u8 = 3;
+
+impl Gossip {
+    /// Gives this node a site. `read` finds that of a member in its meta data.
+    pub(crate) fn set_site(&mut self, own: Name, read: PlaceReader) {
+        self.view.index_sites(own, read);
+    }
+
+    /// Takes over the verdict that a site is lost.
+    pub(crate) fn resume_lost_site(&mut self, site: &Name) {
+        self.sites.resume(&mut self.env, self.view.members(), site);
+    }
+
+    /// The work of each probe interval.
+    pub(super) fn watch_sites(&mut self, cx: &mut Cx<'_>) {
+        self.round_trips.forget_sites(self.view.members());
+
+        // A large site seldom probes a small one, but needs the round-trip time to judge it quickly.
+        let sites = self.view.members().remote_sites();
+        let unmeasured: Vec<Name> =
+            sites.filter(|site| !self.round_trips.has_measured(site)).cloned().collect();
+        for site in unmeasured {
+            if self.test_site(cx, &site) {
+                break;
+            }
+        }
+
+        // The probes that the lost site would send are missing.
+        if self.sites.has_lost() {
+            let previous = (self.view.members().site_neighbours(self.view.me(), RingDirection::Backwards))
+                .find(|slot| !self.verdicts.contains(*slot));
+            if let Some(slot) = previous {
+                self.inquire(cx, slot, Trigger::Sweep);
+            }
+        }
+    }
+
+    pub(super) fn test_site_of(&mut self, cx: &Cx<'_>, slot: Slot) {
+        if let Some(site) = self.view.members().remote_site(slot).cloned() {
+            self.test_site(cx, &site);
+        }
+    }
+
+    /// Returns whether a test begins.
+    fn test_site(&mut self, cx: &Cx<'_>, site: &Name) -> bool {
+        let travel = self.round_trips.travel_to(self.env.config(), site);
+        self.detects_unreachable(cx) && self.sites.begin(&mut self.env, self.view.members(), site, travel)
+    }
+
+    pub(super) fn advance_sites(&mut self, cx: &mut Cx<'_>) {
+        let progress = self.sites.time_out(&mut self.env, cx, &self.view);
+        self.send_pings(cx, progress.pings);
+
+        let Some(site) = progress.silent else { return };
+        self.pass_warning_on(&site, WARNING_HOPS);
+
+        // The own site may be the one that is cut off.
+        if self.site_sweeps.take(self.env.now()) {
+            for other in self.view.members().remote_sites().cloned().collect::<Vec<_>>() {
+                self.test_site(cx, &other);
+            }
+        }
+    }
+
+    pub(super) fn receive_warning(&mut self, cx: &Cx<'_>, warning: SiteWarning<'_>) {
+        let site = Name::from(warning.site);
+        if self.view.members().has_remote_site(&site)
+            && self.pass_warning_on(&site, warning.hops.min(WARNING_HOPS))
+        {
+            self.test_site(cx, &site);
+        }
+    }
+
+    /// Returns false if this node has had a warning of the site a moment ago.
+    fn pass_warning_on(&mut self, site: &Name, hops: u8) -> bool {
+        let (now, pause) = (self.env.now(), self.env.config().probe_timeout);
+        while self.site_warnings.pop_if(|at| now.since(at) >= pause).is_some() {}
+        if self.site_warnings.get(site.as_bytes()).is_some() {
+            return false;
+        }
+
+        self.site_warnings.insert(site.clone(), now, ());
+        if let Some(hops) = hops.checked_sub(1) {
+            self.reports.push(&mut self.env, &self.link, None, &encode_warning(site.as_bytes(), hops));
+        }
+        true
+    }
+
+    /// Handles the answer to a ping of a site test. `from` is the sender of an ack, and `None` for a refused dial.
+    pub(super) fn end_site_ping(&mut self, cx: &mut Cx<'_>, seq: u32, from: Option<&Address>) {
+        let Some(ping) = self.sites.end_ping(&self.env, seq) else { return self.record_answer(cx) };
+
+        let members = self.view.members();
+        if from.is_some_and(|from| from.same_socket(&members[ping.slot].addr)) {
+            self.round_trips.record(self.env.config(), members, ping.slot, self.env.now().since(ping.sent));
+        }
+        self.record_site_answer(cx, ping.slot);
+    }
+
+    pub(super) fn record_site_answer(&mut self, cx: &mut Cx<'_>, slot: Slot) {
+        if let Some(site) = self.view.members().remote_site(slot) {
+            let travel = self.round_trips.travel_to(self.env.config(), site);
+            self.sites.record_answer(&mut self.env, cx, self.view.members(), slot, travel);
+        }
+    }
+
+    /// The accused member, if the accuser is in a third site, or in another site than this node and the member.
+    /// The link of the accuser may be the cause then.
+    pub(super) fn accused_from_afar(&self, accusation: &Accusation<'_>) -> Option<Slot> {
+        let members = self.view.members();
+        let site = members.remote_site(members.find(accusation.from)?)?;
+        let slot = members.find(accusation.node).filter(|slot| *slot != self.view.me())?;
+
+        let is_from_afar = match members.remote_site(slot) {
+            Some(own) => own != site && members.is_judged_by_site(slot),
+            None => true,
+        };
+        is_from_afar.then_some(slot)
+    }
+
+    /// Inquires into a member of the own site that another site cannot reach. Only its next neighbours do.
+    pub(super) fn inquire_in_site(&mut self, cx: &mut Cx<'_>, slot: Slot, trigger: Trigger) {
+        let (members, me) = (self.view.members(), self.view.me());
+        let is_neighbour = (members.site_neighbours(slot, RingDirection::Forwards))
+            .filter(|other| cx.detects_unreachable(&members[*other]))
+            .take(self.env.config().observers)
+            .any(|other| other == me);
+        if is_neighbour {
+            self.inquire(cx, slot, trigger);
+        }
+    }
+
+    /// Accuses a member of the own site directly, at the end of its suspicion. A bad link may have caused the suspicion,
+    /// and lost its refutation. Returns false if the suspicion ends now.
+    pub(super) fn call_before_death(&mut self, cx: &mut Cx<'_>, slot: Slot) -> bool {
+        let members = self.view.members();
+        let is_local = members.has_remote_sites() && members.remote_site(slot).is_none();
+        let delay = self.env.config().gossip_interval;
+        if !is_local
+            || self.verdicts.contains(slot)
+            || !self.view.delay_expiry(&mut self.env, slot, LAST_CALLS, delay)
+        {
+            return false;
+        }
+
+        let member = &self.view.members()[slot];
+        let accusation = direct_accusation(self.env.config(), Kind::Dead, member.incarnation, member.peer());
+        self.send(cx, accusation);
+        true
+    }
+}
