@@ -69,13 +69,10 @@ impl Sites {
         let mut sim = Sim::new(seed);
         for (at, site) in site_of.iter().enumerate() {
             let defaults = Sim::lan(at);
-            let name = format!("site-{}", site + 1);
-
             let mut config = forecast.node.clone();
             config.gossip.name = defaults.gossip.name;
             config.gossip.advertise = defaults.gossip.advertise;
-            config.tags.insert("site".to_owned(), name.clone());
-            config.site = Some(name);
+            config.site = Some(format!("site-{}", site + 1));
             config.coalesce_period = Duration::ZERO;
             config.user_coalesce_period = Duration::ZERO;
             sim.add(config)?;
