@@ -335,7 +335,7 @@ mod tests {
         let mut disseminator = Disseminator::new(&mut env);
         disseminator.enqueue(&mut env, &link, news(20), None);
 
-        let mut round = disseminator.begin_round(&env, &cx(&mut ()), &view, Phase::Urgent);
+        let mut round = disseminator.begin_round(&env, &cx(&mut ()), &view, Phase::Urgent, |_| false);
         let mut recipients = BTreeSet::new();
         while let Some(datagram) =
             disseminator.next_datagram(&env, &mut cx(&mut ()), &view, &link, &mut round)

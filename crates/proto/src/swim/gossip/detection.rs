@@ -221,7 +221,7 @@ impl Gossip {
             PingOwner::Inquiry(slot) => {
                 self.inquiries.end(&mut self.env, slot);
                 // While a site is lost, a small site may receive no other answer.
-                if self.sites.has_lost() {
+                if self.sites.disturbs_probes(&self.env) {
                     self.record_answer(cx);
                 }
             }

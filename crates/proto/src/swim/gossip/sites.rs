@@ -44,7 +44,7 @@ impl Gossip {
         }
 
         // The probes that the lost site would send are missing.
-        if self.sites.has_lost() {
+        if self.sites.disturbs_probes(&self.env) {
             let previous = (self.view.members().site_neighbours(self.view.me(), RingDirection::Backwards))
                 .find(|slot| !self.verdicts.contains(*slot));
             if let Some(slot) = previous {

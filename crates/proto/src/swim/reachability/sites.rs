@@ -41,6 +41,8 @@ const MAJORITY: usize = 3;
 const ROUND_STEPS: (u32, u32) = (3, 4);
 /// Probe timeouts for which an answer counts, and for which a single member stays in service without one.
 const ANSWER_TIMEOUTS: u32 = 4;
+/// Probe intervals after the loss of a site in which probes may still miss a member.
+const DISTURBED_INTERVALS: u32 = 8;
 
 /// The sites that are being tested, or are lost.
 #[derive(Debug, Default)]
@@ -51,6 +53,8 @@ pub(crate) struct Sites {
     pings: BTreeMap<u32, SitePing>,
     /// When a witness has last answered.
     witnessed: Option<Instant>,
+    /// The time of the last verdict or call.
+    last_lost: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -104,8 +108,10 @@ impl Sites {
         self.site_of(members, slot).is_some_and(|site| site.single.is_none())
     }
 
-    pub(crate) fn has_lost(&self) -> bool {
-        self.sites.values().any(|site| site.is_lost)
+    /// Whether a site is lost, or was a moment ago. The nodes then disagree on the members, and so on the targets of probes.
+    pub(crate) fn disturbs_probes(&self, env: &Env) -> bool {
+        let time = env.config().probe_interval.saturating_mul(DISTURBED_INTERVALS);
+        self.last_lost.is_some_and(|at| env.now().since(at) <= time)
     }
 
     fn site_of(&self, members: &Members, slot: Slot) -> Option<&Site> {
@@ -197,6 +203,9 @@ impl Sites {
         self.pings.retain(|_, ping| now.since(ping.sent) <= answer_time(env.config()));
 
         let progress = self.advance(env, cx, view, &name, due);
+        if self.sites.get(&name).is_some_and(|site| site.is_lost) {
+            self.last_lost = Some(now);
+        }
         self.set_timer(env);
         progress
     }

@@ -373,7 +373,7 @@ fn members_too_large_for_any_datagram_are_rejected() {
 
 /// The size includes label, encryption and checksum.
 #[test]
-fn gossip_datagrams_do_not_exceed_packet_size() {
+fn gossip_datagrams_are_filled_to_the_size_of_a_tunnel() {
     for (keys, label, checksums) in
         [(0, 0, true), (1, 0, true), (1, 20, true), (0, 200, false), (1, 0, false)]
     {
@@ -392,9 +392,9 @@ fn gossip_datagrams_do_not_exceed_packet_size() {
         receive(&mut rig, &ping(1, "", None));
         let sizes: Vec<usize> = rig.raw.iter().map(|t| t.bytes.len()).collect();
         let largest = *sizes.iter().max().unwrap();
-        assert!(largest <= 1400, "{largest}");
+        assert!(largest <= 1232, "{largest}");
         // The datagrams are full, as far as whole messages allow.
-        assert!(largest >= 1360, "{largest}");
+        assert!(largest >= 1192, "{largest}");
     }
 }
 
