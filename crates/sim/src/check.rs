@@ -276,7 +276,7 @@ impl Checker {
 
     /// Checks that all live nodes received the last tags and the last event of a node, and answered its last query.
     pub(crate) fn check_spread(&self, sim: &Sim, from: NodeIndex, live: &[NodeIndex]) -> Verdict {
-        let tags = sim.node(from).map(|node| node.tags().clone());
+        let tags = sim.node(from).map(|node| node.config().announced_tags(node.tags()));
         for &at in live {
             let member = sim.node(at).and_then(|node| node.member(sim.name(from).as_bytes()));
             let listed = member.map(|member| member.tags());
@@ -298,7 +298,8 @@ impl Checker {
                 let (status, member) = (sim.status(at, of), node.member(sim.name(of).as_bytes()));
                 ensure!(status == Status::Alive, [at, of], "{at} lists {of} as {status}, but it is running");
                 ensure!(!sim.is_unreachable(at, of), [at, of], "{at} still lists {of} as unreachable");
-                let actual = sim.node(of).map(|node| (node.tags().clone(), sim.addr(of)));
+                let actual =
+                    sim.node(of).map(|node| (node.config().announced_tags(node.tags()), sim.addr(of)));
                 let is_current = member.map(|member| (member.tags(), member.addr.clone())) == actual;
                 ensure!(is_current, [at, of], "{at} has outdated tags or an outdated address of {of}");
             }

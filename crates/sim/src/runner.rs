@@ -3,6 +3,7 @@
 mod lifetime;
 mod outage;
 mod restarts;
+mod sites;
 mod state;
 
 use std::collections::BTreeSet;
@@ -58,6 +59,8 @@ struct Runner<'a> {
     check: Checker,
     /// `None` if the nodes use no replicated state.
     agreement: Option<Agreement>,
+    /// The site of each node. Empty in a run without sites.
+    sites: Vec<usize>,
     /// Steps that follow from actions, each with its node and the node's start count at the time.
     later: Queue<(Later, NodeIndex, u32)>,
     /// The last number that made a tag, a payload or a name unique.
@@ -82,12 +85,22 @@ enum Later {
     EndSlow,
 }
 
-/// Runs a scenario, and checks the rules after every step. The tracer receives each action and event.
+/// Runs a scenario, and checks the rules after every step. The tracer receives each action and event. A third of the
+/// scenarios run once more with sites. The result describes the first run.
 ///
 /// # Errors
 ///
 /// The first broken rule. A panic during the run breaks a rule as well.
 pub fn run_scenario(scenario: &Scenario, tracer: Option<Tracer<'_>>) -> Result<Completed, Violation> {
+    let tracer: Tracer<'_> = if let Some(tracer) = tracer { tracer } else { &mut |_, _| {} };
+    let completed = run_in_sites(scenario, Vec::new(), tracer)?;
+    if let Some(sites) = sites::draw(scenario) {
+        run_in_sites(scenario, sites, tracer)?;
+    }
+    Ok(completed)
+}
+
+fn run_in_sites(scenario: &Scenario, sites: Vec<usize>, tracer: Tracer<'_>) -> Result<Completed, Violation> {
     let mut runner = Runner {
         sim: Sim::new(scenario.seed),
         check: Checker::default(),
@@ -100,7 +113,8 @@ pub fn run_scenario(scenario: &Scenario, tracer: Option<Tracer<'_>>) -> Result<C
         network_is_healthy: true,
         faults_end: Instant::ZERO,
         quiet: None,
-        tracer: if let Some(tracer) = tracer { tracer } else { &mut |_, _| {} },
+        sites,
+        tracer,
     };
     catch_unwind(AssertUnwindSafe(|| runner.run_scenario(scenario))).unwrap_or_else(|panic| {
         let literal = panic.downcast_ref::<&str>().map(ToString::to_string);
@@ -116,6 +130,7 @@ impl Runner<'_> {
         for at in 0..scenario.nodes {
             let mut config = Sim::lan(at);
             config.report_transitions = true;
+            config.site = self.sites.get(at).map(|site| sites::name(*site));
             config.snapshot = scenario.files.then(|| serf::snapshot::Replay::new(false).finish());
             if scenario.forgetful {
                 (config.reconnect_timeout, config.tombstone_timeout) = (90 * SECOND, 60 * SECOND);
@@ -125,6 +140,7 @@ impl Runner<'_> {
             self.sim.add_with_clock(config, self.draw_clock(at)).expect("the LAN profile is valid");
             self.check.add_process(&self.sim, at);
         }
+        self.note_sites();
         (1..scenario.nodes).try_for_each(|at| self.join(at))?;
         self.run(FORMED)?;
         let mut actions = scenario.actions.clone();
@@ -141,9 +157,14 @@ impl Runner<'_> {
         self.recover(scenario)?;
         self.await_state()?;
         self.outages(scenario)?;
+        self.cut_site(scenario)?;
         self.exercise(scenario)?;
         self.rest(scenario)?;
-        if self.agreement.is_some() { lifetime::run(scenario, self.tracer) } else { Ok(()) }
+        if self.agreement.is_some() && self.sites.is_empty() {
+            lifetime::run(scenario, self.tracer)
+        } else {
+            Ok(())
+        }
     }
 
     /// Runs up to a time, with the steps that follow from earlier actions.

@@ -46,7 +46,7 @@ fn draw(rng: &mut Rng) -> (Outage, Duration) {
 /// Whether node `at` lists node `of` as alive, with its current tags.
 fn lists(sim: &Sim, at: NodeIndex, of: NodeIndex) -> bool {
     let member = sim.node(at).and_then(|node| node.member(sim.name(of).as_bytes()));
-    let tags = sim.node(of).map(|node| node.tags().clone());
+    let tags = sim.node(of).map(|node| node.config().announced_tags(node.tags()));
     member.is_some_and(|member| member.status == Status::Alive && Some(member.tags()) == tags)
 }
 

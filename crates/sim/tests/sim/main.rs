@@ -5,6 +5,7 @@ mod readiness;
 mod restarts;
 mod seeds;
 mod simulator;
+mod sites;
 mod state;
 mod testbed;
 mod unreachable;
