@@ -47,7 +47,7 @@ fn find_in_domain<'a>(zone: &Zone, domain: &ConsulDomain, labels: &[&str]) -> Re
     }
 }
 
-/// Finds the labels before the name of a site. As in Consul, an unknown datacenter has no names.
+/// Finds the labels before the name of a site.
 fn find_in_site<'a>(zone: &Zone, labels: &[&str], site: &str) -> Result<Lookup<'a>, OptRcode> {
     let exists = zone.catalog.nodes().any(|node| is_in(zone, node, Some(site)));
     if !exists {
@@ -60,7 +60,8 @@ fn find_in_site<'a>(zone: &Zone, labels: &[&str], site: &str) -> Result<Lookup<'
 /// Finds the labels before the datacenter. Here and below, `site` is `None` if the agent has no site.
 fn find<'a>(zone: &Zone, labels: &[&str], site: Option<&str>) -> Result<Lookup<'a>, OptRcode> {
     match labels {
-        ["node" | "service" | "query" | ADDRESS_LABEL] => Ok(Lookup::Parent),
+        ["node" | "service" | ADDRESS_LABEL] => Ok(Lookup::Parent),
+        ["query"] if site.is_some() => Ok(Lookup::Parent),
         [name @ .., "node"] => match find_member(zone, name, site) {
             Some(found) => Ok(found),
             None if zone.catalog.awaits_join() => Err(OptRcode::SERVFAIL),
@@ -68,7 +69,7 @@ fn find<'a>(zone: &Zone, labels: &[&str], site: Option<&str>) -> Result<Lookup<'
         },
         [label, ADDRESS_LABEL] => parse_address(label).map(Lookup::Address).ok_or(OptRcode::NXDOMAIN),
         [before @ .., "service"] => find_service(zone, before, site),
-        [before @ .., "query"] => find_query(zone, before, site),
+        [before @ .., "query"] if site.is_some() => find_query(zone, before, site),
         // RFC 2782 has no label `service`.
         [.., last] if last.starts_with('_') => find_service(zone, labels, site),
         _ => Err(OptRcode::NXDOMAIN),

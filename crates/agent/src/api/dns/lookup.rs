@@ -143,7 +143,7 @@ fn split_at_service<'l, 'a>(labels: &'l [&'a str]) -> Option<(&'l [&'a str], &'l
     Some((&labels[..key], &labels[key + 1..]))
 }
 
-/// Finds the labels before `NAME.service`. A tag `local` takes precedence over the local instances.
+/// Finds the labels before `NAME.service`. `local` is a tag if the service has one of that name, or the agent no site.
 fn find_service<'a>(zone: &Zone, name: &str, labels: &[&str], pairs_after: &[&str]) -> Option<Lookup<'a>> {
     let found = find_instances(zone, name, labels, pairs_after);
     let (outer_order, rest) = match labels {
@@ -151,7 +151,8 @@ fn find_service<'a>(zone: &Zone, name: &str, labels: &[&str], pairs_after: &[&st
         ["nearest", LOCAL, rest @ ..] => (Some(Order::NearestFirst), rest),
         _ => return found,
     };
-    if matches!(found, Some(Lookup::Hosts { .. })) || !zone.indexes.with_tag_local.get(name).is_empty() {
+    let is_tag = zone.catalog.locality().site.is_none() || !zone.indexes.with_tag_local.get(name).is_empty();
+    if is_tag || matches!(found, Some(Lookup::Hosts { .. })) {
         return found;
     }
 

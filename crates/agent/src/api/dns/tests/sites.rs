@@ -86,8 +86,8 @@ fn agent_without_a_site_ignores_the_tags() {
     let all = "NOERROR 10.0.0.1, 10.0.0.2, 10.0.0.3";
     let cases = [
         ("web.service.consul A", all),
-        ("web.query.consul A", all),
-        ("local.web.service.serf A", all),
+        ("web.query.consul A", "NXDOMAIN"),
+        ("local.web.service.serf A", "NXDOMAIN"),
         ("api.service.consul SRV", "NOERROR 1 1 3 c.node.dc1.consul, 1 1 3 d.node.dc1.consul"),
         ("web.service.fra.consul A", "NXDOMAIN"),
     ];
