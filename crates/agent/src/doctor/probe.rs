@@ -31,10 +31,6 @@ const SOURCE: Source<'static> = Source { addr: Cow::Borrowed(&[]), port: 0, node
 const NAME_MAX: usize = 1 << 10;
 /// Maximum size of a received datagram, in bytes.
 const DATAGRAM_MAX: usize = 64 << 10;
-/// The size to which a node fills its datagrams, in bytes. It fits an MTU of 1,280, as in WireGuard and Tailscale.
-const FILLED_SIZE: usize = 1232;
-/// The default size of the largest datagram, in bytes. A node uses it only for a single large message.
-const DEFAULT_SIZE: usize = 1400;
 /// Maximum size of the reply to a TCP ping, in bytes.
 const ACK_MAX: usize = 1 << 10;
 /// Maximum size of a member list as transferred, in bytes.
@@ -95,11 +91,9 @@ impl Prober {
         self.until_ack(to, size, |_| ping(b"", SOURCE)).await.is_ok()
     }
 
-    /// If datagrams of full size do not reach a peer, finds the largest tested size that does. A size above
-    /// [`FILLED_SIZE`] is tested only if the operator has raised the default.
+    /// If filled datagrams do not reach a peer, finds the largest tested size that does.
     pub(super) async fn size_fault(&self, to: SocketAddr) -> Option<Fault> {
-        let largest = self.gossip.packet_size;
-        let full = if largest > DEFAULT_SIZE { largest } else { largest.min(FILLED_SIZE) };
+        let full = self.gossip.usual_packet_size();
         if self.udp_ping(to, full).await {
             return None;
         }
