@@ -233,6 +233,26 @@ fn silent_host_and_crash_are_seen_in_all_sites_without_a_lost_site() {
     }
 }
 
+/// A firewall that rejects the traffic of a link looks the same.
+#[test]
+fn site_whose_hosts_refuse_all_connections_is_lost_unless_it_has_announced_a_pause() {
+    for (seed, is_paused) in [(1, false), (2, true)] {
+        let mut cluster = Cluster::new(seed, &[4, 20]);
+        let pairs: Vec<_> = cluster.pairs_across(1).into_iter().filter(|(at, _)| *at < 4).collect();
+        if is_paused {
+            for at in cluster.nodes(1) {
+                cluster.sim.command(at, |id| Command::Pause { id, duration: 15 * SECOND });
+            }
+            cluster.sim.run(SECOND);
+        }
+
+        cluster.nodes(1).for_each(|at| cluster.sim.kill(at));
+        cluster.sim.run(3 * SECOND);
+
+        cluster.assert_service(5 * SECOND, &pairs, is_paused);
+    }
+}
+
 #[test]
 fn member_that_fails_during_a_cut_does_not_return_with_its_site() {
     let mut cluster = Cluster::new(2, &[4, 8]);

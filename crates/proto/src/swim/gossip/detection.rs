@@ -151,7 +151,7 @@ impl Gossip {
                 self.begin_check(cx, target);
             }
             Some(PingOwner::Inquiry(slot)) => self.inquiries.record_refusal(slot),
-            Some(PingOwner::Site) => self.end_site_ping(cx, seq, None),
+            Some(PingOwner::Site) => self.receive_site_refusal(cx, seq),
             // The host of a paused member has power. The inquirer may have missed the pause, or its own refusal.
             Some(PingOwner::Observation { member, .. }) if self.pauses.is_paused(member) => {
                 self.record_contact(cx, member, None);
@@ -225,7 +225,7 @@ impl Gossip {
                     self.record_answer(cx);
                 }
             }
-            PingOwner::Site => self.end_site_ping(cx, ack.seq, Some(from)),
+            PingOwner::Site => self.receive_site_ack(cx, from, ack.seq),
             PingOwner::Observation { member, sent } => {
                 self.record_contact(cx, member, Some(self.env.now().since(sent)));
             }

@@ -104,12 +104,20 @@ impl Gossip {
         true
     }
 
-    /// Handles the answer to a ping of a site test. `from` is the sender of an ack, and `None` for a refused dial.
-    pub(super) fn end_site_ping(&mut self, cx: &mut Cx<'_>, seq: u32, from: Option<&Address>) {
+    /// A refusal is an answer only during a pause. Otherwise the agent has ended, or a firewall rejects the link.
+    pub(super) fn receive_site_refusal(&mut self, cx: &mut Cx<'_>, seq: u32) {
+        if let Some(ping) = self.sites.end_ping(&self.env, seq)
+            && self.pauses.is_paused(ping.slot)
+        {
+            self.record_site_answer(cx, ping.slot);
+        }
+    }
+
+    pub(super) fn receive_site_ack(&mut self, cx: &mut Cx<'_>, from: &Address, seq: u32) {
         let Some(ping) = self.sites.end_ping(&self.env, seq) else { return self.record_answer(cx) };
 
         let members = self.view.members();
-        if from.is_some_and(|from| from.same_socket(&members[ping.slot].addr)) {
+        if from.same_socket(&members[ping.slot].addr) {
             self.round_trips.record(self.env.config(), members, ping.slot, self.env.now().since(ping.sent));
         }
         self.record_site_answer(cx, ping.slot);

@@ -285,7 +285,7 @@ impl Sites {
             }
         }
 
-        // A host accepts connections for a stalled process, and refuses them for one that has ended.
+        // A host accepts connections for a stalled process.
         let dialled = targets.into_iter().find(|slot| answers_streams(env.config(), &members[*slot]));
         if is_later && let Some(slot) = dialled {
             let seq = self.add_ping(env, slot, false);
