@@ -308,6 +308,14 @@ fn scenarios_that_once_failed_break_no_rule() {
     }
 }
 
+/// A warning missed a small site, and a refutation the other side of a cut.
+#[test]
+fn scenarios_with_sites_that_once_failed_break_no_rule() {
+    for seed in [22_001_253, 22_008_969, 22_001_836, 22_009_041] {
+        assert_eq!(run_scenario(&Scenario::draw(seed, 9), None).err(), None, "seed {seed}");
+    }
+}
+
 /// Sends the two highest values of each counter in each message to all nodes, with each node as the sender.
 #[test]
 fn cluster_works_after_the_highest_value_of_any_counter() {

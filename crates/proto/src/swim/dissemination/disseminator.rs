@@ -167,16 +167,18 @@ impl Disseminator {
         let mut targets = Vec::new();
         if phase == Phase::Urgent {
             // Each node also sends new messages to a neighbour in the ring. Random recipients alone miss a
-            // few members. The neighbour in its site does not depend on a link.
-            let in_site = view.members().site_neighbours(view.me(), self.next_neighbour);
-            targets.extend(in_site.chain(view.members().neighbours(view.me(), self.next_neighbour)).next());
+            // few members.
+            targets = view.members().next_neighbours(view.me(), self.next_neighbour, |slot| !is_lost(slot));
+            if targets.is_empty() {
+                targets.extend(view.members().neighbours(view.me(), self.next_neighbour).next());
+            }
             self.next_neighbour = match self.next_neighbour {
                 RingDirection::Forwards => RingDirection::Backwards,
                 RingDirection::Backwards => RingDirection::Forwards,
             };
         }
 
-        let wanted = env.config().gossip_nodes - targets.len();
+        let wanted = env.config().gossip_nodes.saturating_sub(targets.len());
         let is_eligible = |slot: Slot, member: &Member| {
             !targets.contains(&slot) && gets_gossip(env, member) && !is_lost(slot)
         };

@@ -76,6 +76,8 @@ impl SelectiveGossip {
 
         let most = link.broadcast_max(env.config()) + PART_OVERHEAD;
         let transmissions = retransmit_limit(env.config().retransmit_mult, view.members().known());
+        // Two rounds reach the neighbours in both directions. Sites can double their number.
+        let transmissions = transmissions + if view.members().has_remote_sites() { 2 } else { 0 };
         let mut datagrams = Vec::new();
         for slot in recipients {
             let room = usual_room(env.config(), most, self.queue.backlog(PART_OVERHEAD).next);
@@ -97,7 +99,7 @@ impl SelectiveGossip {
         datagrams
     }
 
-    /// One neighbour in the ring, in the own site if possible, and random members. Random recipients alone miss a few members.
+    /// The next neighbours, and random members. Random recipients alone miss a few members.
     fn choose_recipients(
         &mut self,
         env: &mut Env,
@@ -109,16 +111,15 @@ impl SelectiveGossip {
             if self.rounds.is_multiple_of(2) { RingDirection::Backwards } else { RingDirection::Forwards };
 
         let members = view.members();
-        let mut neighbours =
-            members.site_neighbours(view.me(), direction).chain(members.neighbours(view.me(), direction));
-        let Some(neighbour) = neighbours.find(|slot| fits(*slot, &members[*slot])) else {
-            return Vec::new();
-        };
+        let mut recipients = members.next_neighbours(view.me(), direction, |slot| fits(slot, &members[slot]));
+        if recipients.is_empty() {
+            return recipients;
+        }
 
-        let more = env.config().gossip_nodes.saturating_sub(1);
-        let is_other = |slot: Slot, member: &Member| slot != neighbour && fits(slot, member);
-        let mut recipients = members.random(view.me(), &mut env.rng, more, &is_other);
-        recipients.insert(0, neighbour);
+        let more = env.config().gossip_nodes.saturating_sub(recipients.len());
+        let is_other = |slot: Slot, member: &Member| !recipients.contains(&slot) && fits(slot, member);
+        let others = members.random(view.me(), &mut env.rng, more, &is_other);
+        recipients.extend(others);
         recipients
     }
 

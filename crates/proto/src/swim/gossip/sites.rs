@@ -8,14 +8,14 @@ use crate::swim::identity::{Address, Name};
 use crate::swim::member::Slot;
 use crate::swim::members::sites::PlaceReader;
 use crate::swim::members::table::RingDirection;
-use crate::swim::message::direct_accusation;
+use crate::swim::message::{Outgoing, Piggyback, direct_accusation};
 use crate::swim::reachability::inquiry::Trigger;
 use crate::swim::reachability::messages::{SiteWarning, encode_warning};
 use crate::wire::swim::{Accusation, Kind};
 
 /// How often a warning is passed on. Each node sends it to more than ten others, so that is enough for any cluster.
 const WARNING_HOPS: u8 = 8;
-/// The calls of a suspected member of the own site before its death. It answers the second one directly.
+/// The calls of a suspected member before its death. It answers the second one directly.
 const LAST_CALLS: u8 = 3;
 
 impl Gossip {
@@ -70,7 +70,9 @@ impl Gossip {
         self.send_pings(cx, progress.pings);
 
         let Some(site) = progress.silent else { return };
-        self.pass_warning_on(&site, WARNING_HOPS);
+        if self.pass_warning_on(&site, WARNING_HOPS) {
+            self.warn_other_sites(cx, &site);
+        }
 
         // The own site may be the one that is cut off.
         if self.site_sweeps.take(self.env.now()) {
@@ -78,6 +80,23 @@ impl Gossip {
                 self.test_site(cx, &other);
             }
         }
+    }
+
+    /// Sends a warning to one member of each site that answers. Gossip spends some of its transmissions on the silent one.
+    fn warn_other_sites(&mut self, cx: &mut Cx<'_>, silent: &Name) {
+        let members = self.view.members();
+        let is_reader =
+            |slot: &Slot| cx.detects_unreachable(&members[*slot]) && !self.sites.is_silent(members, *slot);
+        let readers = members.remote_sites().filter_map(|site| members.present_in(site).find(is_reader));
+
+        let message = encode_warning(silent.as_bytes(), WARNING_HOPS);
+        let warning = |slot| Outgoing {
+            to: members[slot].peer(),
+            message: message.clone(),
+            piggyback: Piggyback::Nothing,
+        };
+        let warnings: Vec<Outgoing> = readers.map(warning).collect();
+        self.send_all(cx, warnings);
     }
 
     pub(super) fn receive_warning(&mut self, cx: &Cx<'_>, warning: SiteWarning<'_>) {
@@ -156,16 +175,18 @@ impl Gossip {
         }
     }
 
-    /// Accuses a member of the own site directly, at the end of its suspicion. A bad link may have caused the suspicion,
+    /// Accuses a member directly, at the end of its suspicion. A bad link may have caused the suspicion,
     /// and lost its refutation. Returns false if the suspicion ends now.
     pub(super) fn call_before_death(&mut self, cx: &mut Cx<'_>, slot: Slot) -> bool {
         let members = self.view.members();
-        let is_local = members.has_remote_sites() && members.remote_site(slot).is_none();
-        let delay = self.env.config().gossip_interval;
-        if !is_local
-            || self.verdicts.contains(slot)
-            || !self.view.delay_expiry(&mut self.env, slot, LAST_CALLS, delay)
-        {
+        let may_answer = !self.verdicts.contains(slot) && !self.sites.is_lost(members, slot);
+        if !members.has_remote_sites() || !may_answer {
+            return false;
+        }
+
+        let travel = self.round_trips.waits(self.env.config(), members, slot).travel;
+        let delay = self.env.config().gossip_interval.max(travel);
+        if !self.view.delay_expiry(&mut self.env, slot, LAST_CALLS, delay) {
             return false;
         }
 

@@ -351,6 +351,22 @@ impl Members {
         self.neighbours(from, direction).filter(move |slot| self.remote_site(*slot) == site)
     }
 
+    /// The next member that fits in the site of `from`, and then the next one in the ring, if that is another one. A message
+    /// to the first does not depend on a link. The second keeps small sites from being missed.
+    pub(crate) fn next_neighbours(
+        &self,
+        from: Slot,
+        direction: RingDirection,
+        fits: impl Fn(Slot) -> bool,
+    ) -> Vec<Slot> {
+        let in_site = self.site_neighbours(from, direction).find(|slot| fits(*slot));
+        let in_ring = self.neighbours(from, direction).find(|slot| fits(*slot));
+
+        let mut next: Vec<Slot> = in_site.into_iter().chain(in_ring).collect();
+        next.dedup();
+        next
+    }
+
     /// Whether the observers of a member are those of its site.
     pub(crate) fn is_judged_by_site(&self, slot: Slot) -> bool {
         if !self.has_remote_sites() {
