@@ -2,17 +2,19 @@
 
 use crate::swim::rng::Rng;
 
-/// Generates nonces from eight random bytes and a counter. The bytes change with new entropy, and when the
-/// counter overflows. Fully random nonces would repeat sooner, because all nodes share one key.
+/// Generates nonces from eight random bytes and a counter. The bytes change with new entropy, and before the counter
+/// repeats. All nodes share one key, so each counter starts at random: equal counters would leave only 64 bits to differ.
 #[derive(Debug)]
 pub(super) struct NonceSource {
     prefix: u64,
     count: u32,
+    /// The nonces until the counter starts anew.
+    remaining: u32,
 }
 
 impl NonceSource {
     pub(super) fn new(rng: &mut Rng) -> Self {
-        Self { prefix: rng.next_u64(), count: 0 }
+        Self { prefix: rng.next_u64(), count: 0, remaining: 0 }
     }
 
     pub(super) fn add_entropy(&mut self, random: [u8; 8]) {
@@ -20,12 +22,18 @@ impl NonceSource {
     }
 
     pub(super) fn next(&mut self, rng: &mut Rng) -> [u8; 12] {
+        if self.remaining == 0 {
+            self.count = rng.next_u32();
+            self.remaining = u32::MAX;
+        }
+
         let mut nonce = [0; 12];
         nonce[..8].copy_from_slice(&self.prefix.to_be_bytes());
         nonce[8..].copy_from_slice(&self.count.to_be_bytes());
 
         self.count = self.count.wrapping_add(1);
-        if self.count == 0 {
+        self.remaining -= 1;
+        if self.remaining == 0 {
             self.prefix = rng.next_u64();
         }
         nonce
@@ -34,17 +42,29 @@ impl NonceSource {
 
 #[cfg(test)]
 mod tests {
+    use alloc::collections::BTreeSet;
+
     use super::*;
 
     #[test]
-    fn prefix_changes_when_the_counter_overflows() {
-        let mut rng = Rng::from_seed([1; 32]);
-        let mut source = NonceSource { prefix: 7, count: u32::MAX - 1 };
+    fn nodes_start_with_different_counters() {
+        let first_counter = |seed| {
+            let mut rng = Rng::from_seed([seed; 32]);
+            NonceSource::new(&mut rng).next(&mut rng)[8..].to_vec()
+        };
 
-        let [first, last, wrapped] = [(); 3].map(|()| source.next(&mut rng));
+        assert_eq!((1..=100).map(first_counter).collect::<BTreeSet<_>>().len(), 100);
+    }
+
+    #[test]
+    fn prefix_changes_before_the_counter_repeats() {
+        let mut rng = Rng::from_seed([1; 32]);
+        let mut source = NonceSource { prefix: 7, count: u32::MAX, remaining: 2 };
+
+        let [first, last, anew] = [(); 3].map(|()| source.next(&mut rng));
 
         assert_eq!(first[..8], last[..8]);
         assert_ne!(first[8..], last[8..]);
-        assert_ne!(wrapped[..8], last[..8]);
+        assert_ne!(anew[..8], last[..8]);
     }
 }
