@@ -152,7 +152,14 @@ impl Connection {
 
     /// Returns the next step, or `None` if more bytes are needed or the connection is closed.
     pub fn next_step(&mut self) -> Option<Step> {
-        self.advance().unwrap_or_else(|reason| {
+        self.next_step_with(|_| false)
+    }
+
+    /// Like [`next_step`](Self::next_step), for an agent with further tokens. `is_token` receives each other token of a
+    /// client that has not authenticated. If it returns true, the connection accepts only that token from then on.
+    #[doc(hidden)]
+    pub fn next_step_with(&mut self, is_token: impl Fn(&[u8]) -> bool) -> Option<Step> {
+        self.advance(&is_token).unwrap_or_else(|reason| {
             (self.stage, self.decoder) = (Stage::Closed(None), FrameDecoder::default());
             Some(Step::Close(reason))
         })
@@ -180,7 +187,7 @@ impl Connection {
         self.has_handshake && self.authenticated
     }
 
-    fn advance(&mut self) -> Result<Option<Step>, CloseReason> {
+    fn advance(&mut self, is_token: &dyn Fn(&[u8]) -> bool) -> Result<Option<Step>, CloseReason> {
         loop {
             match self.stage {
                 Stage::Header => {
@@ -201,7 +208,7 @@ impl Connection {
                     let request = command.decode_body(&mut Reader::new(bytes));
                     let request = request.map_err(|error| CloseReason::BadBody(error.into()))?;
                     self.stage = Stage::Header;
-                    return Ok(Some(self.accept(seq, request)));
+                    return Ok(Some(self.accept(seq, request, is_token)));
                 }
                 Stage::RejectedBody { room } => match self.decoder.next_value(room) {
                     Ok(Some(_)) => self.stage = Stage::Header,
@@ -238,7 +245,7 @@ impl Connection {
         Some(Step::Reply { bytes: reply(seq, error), warning })
     }
 
-    fn accept(&mut self, seq: u64, request: Request) -> Step {
+    fn accept(&mut self, seq: u64, request: Request, is_token: &dyn Fn(&[u8]) -> bool) -> Step {
         let (error, warning) = match request {
             Request::Handshake(request) if request.version != VERSION => ("Unsupported IPC version", None),
             Request::Handshake(_) if self.has_handshake => ("Handshake already performed", None),
@@ -248,6 +255,11 @@ impl Connection {
             }
             // The comparison takes constant time, so its duration reveals only the length of the token.
             Request::Auth(auth) if auth.auth_key.as_bytes().ct_eq(self.token.as_bytes()).into() => {
+                self.authenticated = true;
+                ("", None)
+            }
+            Request::Auth(auth) if !self.authenticated && is_token(auth.auth_key.as_bytes()) => {
+                self.token = auth.auth_key;
                 self.authenticated = true;
                 ("", None)
             }

@@ -323,9 +323,14 @@ impl Agent {
         let tasks = &mut self.tasks;
         let announced = self.core.local().reload(&plan);
 
+        self.core.tokens().replace(&plan.tokens);
         self.core.set_remote_maintenance_disabled(plan.disable_remote_maintenance);
         self.core.set_event_handlers(plan.event_handlers.clone());
         tasks.handlers.replace(plan.event_handlers);
+
+        for server in self.servers.http.iter().chain(&self.servers.consul) {
+            server.set_tls(plan.tls.clone());
+        }
 
         if !tasks.retry_addresses.borrow().has_entries(&plan.retry_join) {
             tasks.retry_addresses.send_replace(JoinList::new(&plan.retry_join));

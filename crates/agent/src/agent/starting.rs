@@ -120,12 +120,12 @@ impl Starting {
         }
         let mut http = None;
         if let Some(address) = &mut config.http_addr {
-            let listener = http.insert(http::BoundListener::bind(*address, kept).await?);
+            let listener = http.insert(http::BoundListener::bind(*address, config.tls.clone(), kept).await?);
             *address = listener.address();
         }
         let mut consul = None;
         if let Some(address) = &mut config.consul_addr {
-            *address = consul.insert(consul::bind(*address, kept).await?).address();
+            *address = consul.insert(consul::bind(*address, config.tls.clone(), kept).await?).address();
         }
         let mut dns = None;
         if let Some(address) = &mut config.dns_addr {

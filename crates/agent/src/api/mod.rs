@@ -1,6 +1,7 @@
 //! The servers for clients and for other agents: RPC, HTTP, Consul's API, DNS and [`peers`]. Each decodes requests, calls
 //! [`crate::core::Core`], and encodes the results. [`server`] accepts the connections of clients.
 
+mod access;
 mod call;
 mod connection_limit;
 pub(crate) mod consul;

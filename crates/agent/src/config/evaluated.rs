@@ -2,6 +2,9 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
+
+use rustls::ServerConfig;
 
 use super::profile::Profile;
 use super::service::Definition;
@@ -10,6 +13,7 @@ use super::values::Values;
 use crate::checks::Check;
 use crate::model::handlers::EventHandlers;
 use crate::model::locality::Locality;
+use crate::model::tokens::Token;
 use crate::templates::Template;
 
 /// The configuration of an agent. [`load`](super::load) creates it.
@@ -52,12 +56,17 @@ pub struct Config {
     /// The address of Consul's API. `None`: the API is disabled.
     pub(crate) consul_addr: Option<SocketAddr>,
     pub(crate) consul_datacenter: String,
+    /// The certificate of both HTTP listeners. `None`: they serve plain HTTP.
+    #[debug(skip)]
+    pub(crate) tls: Option<Arc<ServerConfig>>,
     pub(crate) locality: Locality,
     /// Whether the agent rejects the drains and restarts that other members request.
     pub(crate) disable_remote_maintenance: bool,
     pub(crate) checks: Vec<Check>,
     pub(crate) services: Vec<Definition>,
     pub(crate) templates: Vec<Template>,
+    #[debug(skip)]
+    pub(crate) tokens: Vec<Token>,
     /// The values of all keys with their sources, for `-check-config` and for the comparison of a reload.
     #[debug(skip)]
     pub(super) values: Values,

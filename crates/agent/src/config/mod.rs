@@ -5,6 +5,7 @@
 //! errors. `docs/configuration.md` in the repository describes the keys.
 
 pub mod address;
+mod certificate;
 mod collector;
 pub(crate) mod consul;
 mod diagnostic;

@@ -1,8 +1,10 @@
 //! Compares the configuration of a running agent with a new one, and plans the changes.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use log::Level;
+use rustls::ServerConfig;
 use serfdom::{Tags, settings_table as table};
 
 use super::diagnostic::{Diagnostic, Fault, Kind};
@@ -13,6 +15,7 @@ use super::service::Definition;
 use crate::checks::Check;
 use crate::model::handlers::EventHandlers;
 use crate::model::locality::Locality;
+use crate::model::tokens::Token;
 use crate::templates::Template;
 
 /// What a running agent does with a new configuration.
@@ -27,9 +30,12 @@ pub(crate) struct Plan {
     pub(crate) checks: Vec<Check>,
     pub(crate) services: Vec<Definition>,
     pub(crate) templates: Vec<Template>,
+    pub(crate) tokens: Vec<Token>,
     /// A running agent applies only the failover sites and the minimum.
     pub(crate) locality: Locality,
     pub(crate) signals: SignalSettings,
+    /// The certificate that the files have now. `None`: the HTTP listeners serve plain HTTP.
+    pub(crate) tls: Option<Arc<ServerConfig>>,
     pub(crate) disable_remote_maintenance: bool,
     /// The keys that differ from the start, but that a running agent does not change.
     pub(crate) restart_for: Vec<String>,
@@ -82,8 +88,10 @@ pub(crate) fn plan(started: &Config, loaded: Loaded) -> Result<Plan, Diagnostic>
         checks: config.checks,
         services: config.services,
         templates: config.templates,
+        tokens: config.tokens,
         locality: config.locality,
         signals,
+        tls: config.tls,
         disable_remote_maintenance: config.disable_remote_maintenance,
         restart_for,
         next_start_errors,
@@ -254,11 +262,34 @@ mod tests {
             (json!({"encrypt_key": "x"}), "encrypt_key"),
             (json!({"keyring_file": "no.keyring"}), "keyring_file"),
             (json!({"protocol": 9}), "protocol"),
+            (json!({"tls_cert_file": "no.pem", "tls_key_file": "no.key"}), "tls_cert_file"),
             (json!({"dns_addr": ":7373"}), "dns_addr"),
             (json!({"gossip": {"probe_interval": "10ms"}}), "gossip.probe_interval"),
             (json!({"log_level": "loud", "log_format": "xml"}), "log_format"),
         ] {
             assert_eq!(reload(&json!({}), &after).expect_err(key).key, key);
+        }
+    }
+
+    #[test]
+    fn tokens_reload_unless_one_is_invalid() {
+        let token = |name: &str, digit: &str| json!({"name": name, "sha256": digit.repeat(64)});
+        let with = |tokens: Value| json!({"rpc_auth": "abc", "tokens": tokens});
+        let before = with(json!([]));
+
+        let plan = reload(&before, &with(json!([token("a", "1"), token("b", "2")]))).expect("accepted");
+        assert_eq!(plan.tokens.len(), 2);
+        assert!(plan.restart_for.is_empty(), "{:?}", plan.restart_for);
+
+        let of_rpc_auth = json!({"name": "a", "sha256": crate::model::tokens::hash(b"abc")});
+        for (after, key) in [
+            (json!({"tokens": [token("a", "1")]}), "tokens"),
+            (with(json!([token("a", "x")])), "tokens[0]"),
+            (with(json!([of_rpc_auth])), "tokens[0]"),
+            (with(json!([token("a", "1"), token("a", "2")])), "tokens[1]"),
+            (with(json!([token("a", "f"), token("b", "F")])), "tokens[1]"),
+        ] {
+            assert_eq!(reload(&before, &after).expect_err(key).key, key);
         }
     }
 

@@ -11,6 +11,7 @@ use serfdom_client::remote::services::ServiceSettings;
 
 use crate::checks::CheckSettings;
 use crate::model::handlers::HandlerSettings;
+use crate::model::tokens::Token;
 use crate::support::duration_text;
 use crate::templates::TemplateSettings;
 
@@ -67,6 +68,7 @@ pub(super) fn is_empty(value_type: ValueType, value: Value) -> Result<bool, Erro
         ValueType::Services => Vec::<ServiceSettings>::decode(value)?.is_empty(),
         ValueType::Templates => Vec::<TemplateSettings>::decode(value)?.is_empty(),
         ValueType::Handlers => Vec::<HandlerSettings>::decode(value)?.is_empty(),
+        ValueType::Tokens => Vec::<Token>::decode(value)?.is_empty(),
         // `List` and `Addresses`.
         _ => Vec::<String>::decode(value)?.is_empty(),
     })

@@ -177,6 +177,7 @@ fn without_secrets(key: &str, value: &Value) -> String {
         _ if row.is_secret => "(not shown)".into(),
         ValueType::Checks | ValueType::Services => without_passwords(value.clone()).to_string(),
         ValueType::Addresses => without_arguments(value).to_string(),
+        ValueType::Tokens => without_hashes(value.clone()).to_string(),
         _ => value.to_string(),
     }
 }
@@ -189,6 +190,14 @@ fn without_passwords(mut list: Value) -> Value {
             ("http", Some(url)) => *value = without_password(url).into(),
             _ => {}
         }
+    }
+    list
+}
+
+/// Removes the hashes from a list of tokens.
+fn without_hashes(mut list: Value) -> Value {
+    for token in list.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
+        token.remove("sha256");
     }
     list
 }

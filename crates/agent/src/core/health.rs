@@ -7,7 +7,7 @@ use serfdom::{Member, MemberState, Name, Status};
 use serfdom_client::remote::health::{HealthItem, HealthStatus};
 
 use super::Core;
-use crate::history::History;
+use crate::history::{CheckErrors, History};
 use crate::model::health::verdict_of_meta;
 use crate::model::health_item::health_items;
 use crate::model::node::Node;
@@ -25,7 +25,11 @@ pub(crate) enum NoHealth {
 
 impl Core {
     /// All checks, drains and services of a member, or else of this node.
-    pub(crate) fn health_of(&self, name: Option<Name>) -> Result<Vec<HealthItem>, NoHealth> {
+    pub(crate) fn health_of(
+        &self,
+        name: Option<Name>,
+        errors: CheckErrors,
+    ) -> Result<Vec<HealthItem>, NoHealth> {
         let name = name.unwrap_or_else(|| self.name().clone());
         let Some(member) = self.serf.member(name.clone()) else { return Err(NoHealth::Unknown(name)) };
         if matches!(member.status, Status::Failed | Status::Left) {
@@ -33,7 +37,11 @@ impl Core {
         }
 
         if name == *self.name() {
-            return Ok(local_items(&member, self.local.announcement(), &self.history));
+            let announcement = self.local.announcement();
+            if errors == CheckErrors::Included {
+                return Ok(local_items(&member, announcement, &self.history));
+            }
+            return Ok(items(&member, announcement));
         }
         let state = self.serf.member_states().get(name).ok().flatten().unwrap_or_default();
         Ok(items(&member, Announcement::decode(&state)))
@@ -41,9 +49,9 @@ impl Core {
 
     /// Returns a function that lists the failing checks and the drains of the live members, sorted by member. It
     /// decodes all member states, so another thread should call it.
-    pub(crate) fn health_problems(&self) -> impl FnOnce() -> Vec<HealthItem> + use<> {
+    pub(crate) fn health_problems(&self, errors: CheckErrors) -> impl FnOnce() -> Vec<HealthItem> + use<> {
         let local = self.name().clone();
-        let mut own = self.health_of(None).unwrap_or_default();
+        let mut own = self.health_of(None, errors).unwrap_or_default();
         let members = self.members();
         // Until the node has the states of its cluster, the tags count alone.
         let states = self.serf.member_states().list().unwrap_or_default();

@@ -20,6 +20,7 @@ pub(crate) mod readiness;
 pub(crate) mod rendering;
 pub(crate) mod restart;
 pub(crate) mod summary;
+pub(crate) mod tokens;
 pub(crate) mod values;
 
 use std::hash::{BuildHasher, RandomState};
@@ -46,10 +47,11 @@ use self::queries::ClientQuery;
 use self::queries::results::Results;
 use self::rendering::{NamedTemplates, RenderError};
 use self::restart::Restarts;
+use self::tokens::Tokens;
 use self::values::ValueStore;
 use crate::config::Config;
 use crate::doctor::{self, Doctor};
-use crate::history::{CheckErrors, History, UnknownMember};
+use crate::history::{CheckErrors, History, ServiceAction, UnknownMember};
 use crate::model::handlers::EventHandlers;
 use crate::seeds::JoinList;
 use crate::support::logging::{Log, Watch};
@@ -72,6 +74,7 @@ pub(crate) struct Core {
     matcher: FilterMatcher,
     enforces_encryption: bool,
     templates: NamedTemplates,
+    tokens: Tokens,
     /// The handlers of the last reload, for [`Self::info`].
     event_handlers: watch::Sender<EventHandlers>,
     /// The lock allows one run at a time, which limits the number of sockets.
@@ -131,6 +134,7 @@ impl Core {
             matcher: FilterMatcher::default(),
             enforces_encryption: keys::enforces_encryption(config),
             templates: NamedTemplates::new(&config.templates),
+            tokens: Tokens::new(&config.tokens),
             event_handlers: watch::Sender::new(config.event_handlers.clone()),
             doctor: Mutex::new(Doctor::new(config, retry_join)),
             data_dir: config.node.data_dir.clone(),
@@ -164,6 +168,10 @@ impl Core {
 
     pub(crate) fn restarts(&self) -> &Restarts {
         &self.restarts
+    }
+
+    pub(crate) fn tokens(&self) -> &Tokens {
+        &self.tokens
     }
 
     pub(crate) fn telemetry(&self) -> &Telemetry {
@@ -292,6 +300,11 @@ impl Core {
 
     pub(crate) fn local(&self) -> &LocalNode {
         &self.local
+    }
+
+    /// See [`History::expect_service_change`].
+    pub(crate) fn expect_service_change(&self, id: &str, action: ServiceAction, token: Option<String>) {
+        self.history.expect_service_change(id, action, token);
     }
 
     /// Whether this node and its services are in service.

@@ -44,6 +44,8 @@ pub(super) struct Entry {
     pub(super) duration: Option<Duration>,
     /// The number of members that the loss of a site has made unreachable.
     pub(super) members: Option<u64>,
+    /// The name of the token whose request has changed a service of this node.
+    pub(super) token: Option<String>,
     /// Whether the writer of the file has received the entry as it is now.
     pub(super) is_written: bool,
 }
@@ -250,6 +252,7 @@ impl Entry {
             local_error: None,
             duration: None,
             members: None,
+            token: None,
             is_written: false,
         }
     }

@@ -15,6 +15,7 @@ mod sites;
 mod stored;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -40,6 +41,8 @@ use self::records::{entry_record, state_record};
 use self::restored::Restored;
 use self::sites::Sites;
 pub(crate) use self::stored::Handover;
+pub(crate) use self::tokens::ServiceAction;
+use self::tokens::TokenRequests;
 use self::writer::Writer;
 use crate::model::service::announcement::Announcement;
 use crate::support::text::quote;
@@ -81,6 +84,7 @@ struct State {
     announced: BTreeMap<Name, Announced>,
     /// The stalled time of the node for which there are entries.
     stalled: Duration,
+    token_requests: TokenRequests,
 }
 
 /// The agent has neither a member nor an entry with this name.
@@ -289,6 +293,11 @@ impl History {
         }
     }
 
+    /// Keeps the name of a client's token, for the entry that follows if its request changes a service of this node.
+    pub(crate) fn expect_service_change(&self, id: &str, action: ServiceAction, token: Option<String>) {
+        self.state().token_requests.add(id, action, token);
+    }
+
     /// Keeps the error of an attempt, for the entry that follows if the check becomes failing.
     pub(crate) fn set_check_error(&self, check: &str, error: &str) {
         self.state().check_errors.insert(check.into(), shortened_error(error));
@@ -371,6 +380,7 @@ impl State {
             check_errors: BTreeMap::new(),
             announced: BTreeMap::new(),
             stalled: Duration::ZERO,
+            token_requests: TokenRequests::default(),
         }
     }
 
@@ -378,6 +388,10 @@ impl State {
         self.position = (self.opened.elapsed().as_micros() as i64).max(self.position + 1);
         // A stall has the position of its start.
         entry.position = self.position - entry.duration.unwrap_or_default().as_micros() as i64;
+
+        if entry.subject.node == self.local {
+            entry.token = self.token_requests.take(&entry);
+        }
 
         self.restored.outdate(&entry);
         self.queues.push(entry);

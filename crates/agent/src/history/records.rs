@@ -30,7 +30,12 @@ pub(super) fn entry_record(entry: &Entry, errors: CheckErrors) -> HistoryEntry {
         CheckErrors::Announced => entry.error.as_deref(),
         CheckErrors::Omitted => None,
     };
-    record.reason = error.unwrap_or(&entry.reason).into();
+    let reason = error.unwrap_or(&entry.reason);
+    record.reason = match &entry.token {
+        None => reason.into(),
+        Some(token) if reason.is_empty() => format!("by the token '{token}'").into(),
+        Some(token) => format!("{reason} (by the token '{token}')").into(),
+    };
     record
 }
 

@@ -67,6 +67,8 @@ pub(super) struct StoredEntry {
     duration_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     members: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<String>,
 }
 
 impl StoredEntry {
@@ -88,6 +90,7 @@ impl StoredEntry {
             local_error: entry.local_error.clone(),
             duration_ms: entry.duration.map(|duration| duration.as_millis() as u64),
             members: entry.members,
+            token: entry.token.clone(),
         }
     }
 
@@ -118,6 +121,7 @@ impl StoredEntry {
             local_error: self.local_error.as_deref().map(shortened_reason),
             duration: self.duration_ms.map(Duration::from_millis),
             members: self.members,
+            token: self.token.as_deref().map(shortened_reason),
             is_written: false,
         })
     }

@@ -22,5 +22,6 @@ pub(crate) mod tags;
 #[cfg(test)]
 pub(crate) mod testing;
 pub(crate) mod text_map;
+pub(crate) mod tokens;
 mod verdict;
 pub(crate) mod view;

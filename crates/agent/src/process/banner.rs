@@ -53,7 +53,7 @@ fn facts(config: &Config, bind: SocketAddr, rpc_port: Option<u16>) -> Vec<Fact> 
     };
 
     let fact = |label, key, value| Fact { label, key, value };
-    vec![
+    let mut facts = vec![
         fact("                      Node name", "node_name", json!(settings.node_name)),
         fact("                      Bind addr", "bind_addr", json!(bind)),
         fact("    Advertise addr", "advertise_addr", json!(advertise)),
@@ -66,7 +66,11 @@ fn facts(config: &Config, bind: SocketAddr, rpc_port: Option<u16>) -> Vec<Fact> 
         fact("                        Profile", "profile", json!(config.profile.to_string())),
         fact("    Message Compression Enabled", "compression", json!(gossip.compression)),
         fact("                   mDNS cluster", "mdns_cluster", json!(cluster)),
-    ]
+    ];
+    if config.tls.is_some() {
+        facts.push(fact("                       HTTP TLS", "http_tls", json!(true)));
+    }
+    facts
 }
 
 #[cfg(test)]

@@ -208,6 +208,11 @@ pub static GROUPS: &[Group] = &[
             .flag("rpc-addr", "ADDRESS", "Listen for commands on this address: HOST:PORT, or unix:PATH for a \
                 socket that only the agent's own user can use."),
         agent("rpc_auth", Type::Text, "token that clients must present").verbatim().secret().for_commands(),
+        agent("tokens", Type::Tokens, "[tokens with limited rights](security.md#tokens), from `serf token`; needs `rpc_auth`")
+            .reloads(),
+        agent("tls_cert_file", Type::Text, "PEM file with the certificate for [TLS](security.md#tls) on `http_addr` and `consul_addr`")
+            .verbatim().reloads(),
+        agent("tls_key_file", Type::Text, "PEM file with the private key of that certificate").verbatim().reloads(),
         agent("disable_remote_maintenance", Type::Boolean, "reject [drains and restarts](security.md#remote-maintenance) that other members request")
             .reloads().switch("disable-remote-maintenance", "Reject the drains and restarts that other members request."),
     ] },

@@ -26,4 +26,6 @@ pub enum ValueType {
     Templates,
     /// A list of the agent's event handlers.
     Handlers,
+    /// A list of the tokens of the agent's clients.
+    Tokens,
 }

@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 
-pub(super) use crate::api::http::error::{ApiError, ApiResult, bad_request};
+pub(super) use crate::api::http::error::{ApiError, ApiResult, bad_request, forbidden};
 
 pub(super) fn not_found(message: impl ToString) -> ApiError {
     (StatusCode::NOT_FOUND, message.to_string())

@@ -14,12 +14,13 @@ use serfdom::{Error, Serf, SharedValue, StateError};
 use serfdom_client::remote::values::{Change, Value, check_key};
 
 use super::blocking::{Answer, Source};
-use super::error::{ApiError, ApiResult, bad_request};
+use super::error::{ApiError, ApiResult, bad_request, forbidden};
 use super::refusals::check_unconditional;
 use super::request::Context;
 use crate::core::Core;
 use crate::core::values::error::ValueError;
 use crate::core::values::versions::{ChangedKeys, Version};
+use crate::model::tokens::{Need, Right};
 use crate::support::text::quote;
 
 pub(super) fn routes() -> Router {
@@ -86,6 +87,12 @@ async fn read(cx: Context, key: Option<Path<String>>) -> ApiResult {
         if cx.flag("raw")? { Form::Raw } else { Form::Pair }
     };
 
+    let need = match form {
+        Form::Pair | Form::Raw => Need::Name(Right::ReadValue, &key),
+        Form::Pairs | Form::Keys { .. } => Need::Prefix(Right::ReadValue, &key),
+    };
+    cx.access().require(need).map_err(forbidden)?;
+
     let query = Query { key, form, is_pretty: cx.is_pretty() };
     cx.results().values.read(&cx, query).await
 }
@@ -102,7 +109,9 @@ async fn write(cx: Context, key: Option<Path<String>>, body: Bytes) -> ApiResult
         })?;
     }
 
-    cx.core().values().write(&Change::Put(value), 1).await.map_err(value_error)?;
+    let change = Change::Put(value);
+    cx.access().require_keys(&[change.key()]).map_err(forbidden)?;
+    cx.core().values().write(&change, 1).await.map_err(value_error)?;
     Ok(cx.json(&true))
 }
 
@@ -110,9 +119,11 @@ async fn delete(cx: Context, key: Option<Path<String>>) -> ApiResult {
     let key = requested_key(&cx, key)?;
 
     if cx.flag("recurse")? {
+        cx.access().require_write("delete-prefix", Need::Prefix(Right::Value, &key)).map_err(forbidden)?;
         cx.core().delete_values(&key).await.map_err(value_error)?;
     } else {
         check_key(&key).map_err(state_error)?;
+        cx.access().require_keys(&[key.as_str()]).map_err(forbidden)?;
         cx.core().values().write(&Change::Delete(key), 1).await.map_err(value_error)?;
     }
     Ok(cx.json(&true))

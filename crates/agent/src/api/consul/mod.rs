@@ -14,6 +14,7 @@ mod query;
 mod refusals;
 mod register;
 mod request;
+mod rights;
 mod routes;
 mod selection;
 mod source;
@@ -22,6 +23,7 @@ mod status;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use rustls::ServerConfig;
 use tokio::sync::Semaphore;
 
 use self::blocking::Results;
@@ -58,9 +60,13 @@ struct AllResults {
     values: Results<kv::Values>,
 }
 
-pub(crate) async fn bind(address: SocketAddr, kept: &mut KeptSockets) -> Result<BoundListener, ListenError> {
+pub(crate) async fn bind(
+    address: SocketAddr,
+    tls: Option<Arc<ServerConfig>>,
+    kept: &mut KeptSockets,
+) -> Result<BoundListener, ListenError> {
     let remedy = "stop Consul on this machine, or set another address with -consul-addr or 'consul_addr'";
-    BoundListener::bind_as("Consul", address, remedy, kept).await
+    BoundListener::bind_as("Consul", address, tls, remedy, kept).await
 }
 
 /// Starts to accept clients. They must send `token`, unless it is empty.

@@ -13,8 +13,8 @@ const NO_CONDITIONS: &str = "Serfdom has no compare-and-set, because without a q
     write without 'cas' if the last write may win, or else use Consul or etcd";
 const NO_TRANSACTIONS: &str = "Serfdom has no transactions, because without a quorum it cannot apply writes together; \
     write each key through /v1/kv";
-const NO_ACLS: &str =
-    "Serfdom has no ACLs, because it has no servers to keep them; set 'rpc_auth' to require a token";
+const NO_ACLS: &str = "Serfdom has no ACLs, because it has no servers to keep them; set 'rpc_auth' to require a token, \
+    and create tokens with limited rights with 'serf token'";
 const NO_MESH: &str = "Serfdom has no service mesh, because it has no servers to issue certificates; \
     find instances through /v1/health/service";
 const NO_QUERIES: &str = "Serfdom has no prepared queries, because it has no servers to keep them; \

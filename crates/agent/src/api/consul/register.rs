@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use serfdom::Tags;
 
-use super::error::{ApiError, ApiResult, bad_request, not_found, server_error};
+use super::error::{ApiError, ApiResult, bad_request, forbidden, not_found, server_error};
 use super::objects::{ServiceObject, node_checks, service_checks};
 use super::request::Context;
 use crate::checks::outcome::Outcome;
@@ -20,6 +20,7 @@ use crate::config::consul::json::{self, Rejection};
 use crate::config::service::{Definition, Written};
 use crate::core::local::error::{InvalidChange, RegistryError};
 use crate::core::local::services::Services;
+use crate::history::ServiceAction;
 use crate::model::health::DRAINED_TAG;
 use crate::model::node::Node;
 use crate::model::service::CheckStatus;
@@ -92,6 +93,7 @@ fn local_node(cx: &Context) -> ApiResult<Node> {
 async fn register_service(cx: Context, body: Bytes) -> ApiResult<()> {
     let replaces = cx.flag("replace-existing-checks")?;
     let service = json::service(parse(&body)?, &mut Vec::new()).map_err(rejection)?;
+    cx.access().require_registration(&service.id, &service.name).map_err(forbidden)?;
 
     let with_earlier_checks = move |services: &Services| {
         let mut service = service.clone();
@@ -105,7 +107,12 @@ async fn register_service(cx: Context, body: Bytes) -> ApiResult<()> {
 
 /// An unknown service is no error, so a client can repeat the request.
 async fn deregister_service(cx: Context, Path(id): Path<String>) -> ApiResult<()> {
-    match cx.core().local().deregister(&id).await {
+    let removed = match cx.access().require_service_change(ServiceAction::Deregister, &id) {
+        Ok(()) => cx.core().local().deregister(&id).await,
+        Err(error) => Err(error),
+    };
+
+    match removed {
         Ok(_) | Err(RegistryError::Unknown(_)) => Ok(()),
         Err(error) => Err(registry_error(error)),
     }
@@ -127,6 +134,7 @@ fn definition(service: ConsulService) -> Result<Definition, RegistryError> {
 
 async fn register_check(cx: Context, body: Bytes) -> ApiResult<()> {
     let (service, check) = json::check_of_service(parse(&body)?).map_err(rejection)?;
+    cx.access().require_service_change(ServiceAction::Register, &service).map_err(registry_error)?;
 
     let with_check = move |services: &Services| {
         let mut service = registered(services, &service)?.clone();
@@ -138,6 +146,12 @@ async fn register_check(cx: Context, body: Bytes) -> ApiResult<()> {
 
 /// An unknown check is no error: clients remove the checks of a service after the service.
 async fn deregister_check(cx: Context, Path(id): Path<String>) -> ApiResult<()> {
+    match cx.access().require_check_removal(&id) {
+        Ok(()) => {}
+        Err(RegistryError::UnknownCheck(_)) => return Ok(()),
+        Err(error) => return Err(registry_error(error)),
+    }
+
     let without_check = move |services: &Services| {
         let (service, index) = services.find_check(&id)?;
         let mut service = registered(services, &service)?.clone();
@@ -153,12 +167,16 @@ async fn deregister_check(cx: Context, Path(id): Path<String>) -> ApiResult<()> 
 
 fn report(status: CheckStatus) -> MethodRouter {
     put(move |cx: Context, Path(id): Path<String>| async move {
+        cx.access().require_check(&id).map_err(registry_error)?;
+
         let outcome = Outcome::new(status, cx.value("note").unwrap_or_default());
         cx.core().local().report_check(&id, outcome).await.map_err(registry_error)
     })
 }
 
 async fn update_check(cx: Context, Path(id): Path<String>, body: Bytes) -> ApiResult<()> {
+    cx.access().require_check(&id).map_err(registry_error)?;
+
     let outcome = json::report(parse(&body)?).map_err(rejection)?;
     cx.core().local().report_check(&id, outcome).await.map_err(registry_error)
 }
@@ -169,6 +187,7 @@ async fn set_service_maintenance(cx: Context, Path(id): Path<String>) -> ApiResu
     let is_enabled = is_enabled(&cx)?;
     let reason = cx.value("reason").unwrap_or_default();
 
+    cx.access().require_service_drain(&id, is_enabled).map_err(registry_error)?;
     let changed = cx.core().local().set_drain(&id, is_enabled, reason).await;
     changed.map(drop).map_err(registry_error)
 }
@@ -208,6 +227,7 @@ fn rejection(rejection: Rejection) -> ApiError {
 fn registry_error(error: RegistryError) -> ApiError {
     match error {
         RegistryError::Invalid(_) | RegistryError::Configured(_) => bad_request(error),
+        RegistryError::Refused(_) => forbidden(error),
         RegistryError::Unknown(_) | RegistryError::UnknownCheck(_) => not_found(error),
         RegistryError::NotSaved(_) | RegistryError::NotAnnounced(_) | RegistryError::ShuttingDown => {
             server_error(error)

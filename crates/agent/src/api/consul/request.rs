@@ -15,6 +15,7 @@ use super::datacenter::{self, Datacenter};
 use super::error::{ApiError, ApiResult, bad_request, server_error};
 use super::index::Answer;
 use super::{AllResults, Api};
+use crate::api::access::Access;
 use crate::api::http::connection::Client;
 use crate::core::Core;
 use crate::model::selection::Errors;
@@ -50,6 +51,10 @@ impl Context {
 
     pub(super) fn core(&self) -> &Arc<Core> {
         self.client.shared_core()
+    }
+
+    pub(super) fn access(&self) -> &Access {
+        self.client.access()
     }
 
     /// The name of the agent's own datacenter.

@@ -12,7 +12,7 @@ use axum::{Extension, Router};
 
 use super::error::{ApiError, ApiResult, not_found};
 use super::request::{Context, Operation};
-use super::{Api, agent, kv, query, refusals, register, source, status};
+use super::{Api, agent, kv, query, refusals, register, rights, source, status};
 use crate::api::http::connection::Client;
 use crate::api::http::routes::{URL_MAX, authorize, forbid_caching_and_sniffing, logged, url_too_long};
 
@@ -33,6 +33,7 @@ pub(super) fn router(api: Arc<Api>) -> Router {
         .merge(refusals::routes())
         .fallback(unknown_path)
         .layer(from_fn(check_parameters))
+        .layer(from_fn(rights::check))
         .layer(from_fn(authorize::<BODY_MAX>))
         .layer(from_fn_with_state(api, complete))
 }

@@ -11,7 +11,7 @@ const USE_TOKEN: &str = "set rpc_auth and send it as a bearer token";
 /// The access rules of a listener. They are displayed in the words that the web page expects.
 #[derive(derive_more::Display)]
 pub(super) enum Auth {
-    /// A client that presents this token (`rpc_auth`) may do everything.
+    /// A client that presents this token (`rpc_auth`) may do everything. Others need one of `tokens`.
     #[display("token")]
     Token(Vec<u8>),
     /// On loopback without a token, local programs may do everything, but web pages in a local browser must
@@ -65,6 +65,12 @@ impl Auth {
 }
 
 fn verify_token(headers: &HeaderMap, token: &[u8]) -> Result<(), AuthError> {
+    let is_equal = bool::from(bearer_token(headers)?.ct_eq(token));
+    if is_equal { Ok(()) } else { Err(AuthError::WrongToken) }
+}
+
+/// The token that a request has sent.
+pub(super) fn bearer_token(headers: &HeaderMap) -> Result<&[u8], AuthError> {
     const SCHEME: &[u8] = b"Bearer ";
 
     let value = single_value(headers, &AUTHORIZATION).ok_or(AuthError::MissingToken)?;
@@ -73,8 +79,7 @@ fn verify_token(headers: &HeaderMap, token: &[u8]) -> Result<(), AuthError> {
         return Err(AuthError::WrongToken);
     }
 
-    let is_equal = bool::from(sent.trim_ascii().ct_eq(token));
-    if is_equal { Ok(()) } else { Err(AuthError::WrongToken) }
+    Ok(sent.trim_ascii())
 }
 
 /// Whether `Host` is an IP address or `localhost`.

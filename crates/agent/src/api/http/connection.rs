@@ -14,6 +14,7 @@ use hyper::header::{CONNECTION, HeaderValue};
 use hyper::{Request, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
@@ -23,7 +24,10 @@ use tower_service::Service as _;
 use super::auth::Auth;
 use super::error::{ApiResult, unavailable};
 use super::socket::Socket;
+use super::stream::Stream;
+use super::tls::{HandshakeError, Tls};
 use crate::api::ClientErrorLogs;
+use crate::api::access::Access;
 use crate::api::connection_limit::{ActiveRequest, ConnectionLimit, Limits, Slot};
 use crate::api::server::{Accepted, Protocol};
 use crate::core::Core;
@@ -44,6 +48,7 @@ pub(super) struct Api {
     pub(super) auth: Auth,
     router: Router,
     limit: ConnectionLimit,
+    pub(super) tls: Tls,
     /// The connections whose client has stopped sending while its query runs. Most of these clients have disconnected,
     /// so they do not count against the queries of the others.
     pub(super) half_closed_queries: ConnectionLimit,
@@ -55,13 +60,14 @@ pub(super) struct Api {
 }
 
 impl Api {
-    pub(super) fn new(core: Arc<Core>, auth: Auth, router: Router, limit: ConnectionLimit) -> Self {
+    pub(super) fn new(core: Arc<Core>, auth: Auth, router: Router, limit: ConnectionLimit, tls: Tls) -> Self {
         let log = || LogLimiter::new(Self::LOG_TARGET, log::Level::Warn);
         Self {
             core,
             auth,
             router,
             limit,
+            tls,
             half_closed_queries: ConnectionLimit::new(Limits {
                 connections: Self::LIMITS.queries,
                 ..Self::LIMITS
@@ -98,10 +104,12 @@ impl Protocol for Api {
     ) -> impl Future<Output = ()> + Send + 'static {
         self.core.telemetry().count(|agent| agent.http_connections += 1);
         let watcher = self.shutdown().as_ref().map(GracefulShutdown::watcher);
+        let tls = self.tls.config();
         let client = Arc::new(Client {
+            access: Access::new(self.core.clone()),
             api: self,
             address: accepted.from,
-            socket: Socket::new(accepted.stream),
+            socket: Socket::new(accepted.stream, tls.is_some()),
             slot,
             wrong_tokens: AtomicU32::new(0),
         });
@@ -109,8 +117,9 @@ impl Protocol for Api {
         async move {
             let Some(watcher) = watcher else { return };
             tokio::select! {
-                () = client.serve(watcher) => {}
+                () = client.serve(watcher, tls) => {}
                 () = client.socket.reset() => {}
+                () = client.access.revoked() => {}
             }
         }
     }
@@ -127,6 +136,8 @@ pub(in crate::api) struct Client {
     pub(super) socket: Socket,
     pub(super) slot: Arc<Slot>,
     pub(super) wrong_tokens: AtomicU32,
+    /// Of the current request. A connection has one request at a time.
+    access: Access,
 }
 
 /// The extractor for the client of a request.
@@ -139,6 +150,10 @@ impl Client {
 
     pub(in crate::api) fn shared_core(&self) -> &Arc<Core> {
         &self.api.core
+    }
+
+    pub(in crate::api) fn access(&self) -> &Access {
+        &self.access
     }
 
     pub(in crate::api) fn address(&self) -> SocketAddr {
@@ -181,9 +196,26 @@ impl Client {
         response.await.map_err(unavailable)
     }
 
+    /// Runs the handshake, if the connection has TLS. Logs and counts its failure.
+    async fn open_stream(&self, tls: Option<Arc<ServerConfig>>) -> Option<Stream> {
+        let Some(config) = tls else { return Some(Stream::Plain(self.socket.clone())) };
+
+        // Boxed, so that a connection has the memory of a handshake only while that runs.
+        match Box::pin(self.api.tls.accept(self.socket.clone(), config)).await {
+            Ok(stream) => Some(stream),
+            Err(HandshakeError::NoData) => None,
+            Err(error) => {
+                self.core().telemetry().count(|agent| agent.invalid_http_connections += 1);
+                self.api.logs.protocol.log(format_args!("{error} from={}", self.address));
+                None
+            }
+        }
+    }
+
     /// Responds to requests until the connection ends.
-    async fn serve(self: &Arc<Self>, watcher: Watcher) {
-        let mut stream = TimeoutWriter::new(self.socket.clone());
+    async fn serve(self: &Arc<Self>, watcher: Watcher, tls: Option<Arc<ServerConfig>>) {
+        let Some(stream) = self.open_stream(tls).await else { return };
+        let mut stream = TimeoutWriter::new(stream);
         stream.set_timeout(Some(WRITE_TIMEOUT));
 
         let has_sent_request = AtomicBool::new(false);

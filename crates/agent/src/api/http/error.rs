@@ -20,6 +20,11 @@ pub(in crate::api) fn bad_request(message: impl ToString) -> ApiError {
     (StatusCode::BAD_REQUEST, message.to_string())
 }
 
+/// The client's token lacks a right.
+pub(in crate::api) fn forbidden(refusal: impl ToString) -> ApiError {
+    (StatusCode::FORBIDDEN, refusal.to_string())
+}
+
 /// The agent is overloaded or shuts down.
 pub(super) fn unavailable(message: impl ToString) -> ApiError {
     (StatusCode::SERVICE_UNAVAILABLE, message.to_string())

@@ -15,11 +15,12 @@ use serde_json::json;
 use serfdom::{Event, Name};
 
 use super::connection::Context;
-use super::error::{ApiResult, bad_request, node_error, try_later};
+use super::error::{ApiResult, bad_request, forbidden, node_error, try_later};
 use super::parameters::NoParameters;
 use super::socket::Socket;
 use crate::api::connection_limit::{ActiveRequest, Resource};
 use crate::model::events::{EventDocument, EventFilter, KINDS};
+use crate::model::tokens::{Need, Right};
 use crate::support::text::quote;
 
 /// The pause after which a browser reconnects to a stream.
@@ -139,6 +140,8 @@ fn coalesce_default() -> bool {
     responses((status = 204, description = "The agent sends the event to the members.")))]
 pub(super) async fn fire_event(cx: Context, _: Query<NoParameters>, event: Json<UserEvent>) -> ApiResult {
     let Json(UserEvent { name, payload, payload_base64, coalesce }) = event;
+    cx.access().require_write("event", Need::Name(Right::Event, &name)).map_err(forbidden)?;
+
     let payload = decode_payload(payload, payload_base64)?;
     let name = non_empty(&name)?;
 

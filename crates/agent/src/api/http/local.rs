@@ -16,12 +16,13 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::connection::Context;
-use super::error::{ApiError, ApiResult, bad_request, unavailable};
+use super::error::{ApiError, ApiResult, bad_request, forbidden, unavailable};
 use super::parameters::NoParameters;
 use crate::config::ServiceSettings;
 use crate::core::Core;
 use crate::core::local::error::{RegistryError, TagsError};
 use crate::core::local::replies::Changed;
+use crate::history::ServiceAction;
 use crate::model::health::{DRAINED, DRAINED_TAG};
 use crate::model::tags;
 use crate::support::text::logged_name;
@@ -65,6 +66,7 @@ async fn register_service(
     body: Bytes,
 ) -> ApiResult<Json<Registration>> {
     let settings = with_id(parse(&body)?, id)?;
+    cx.access().require_registration(settings.effective_id(), &settings.name).map_err(forbidden)?;
 
     let registered = cx.core().local().register(settings).await.map_err(registry_error)?;
     Ok(Json(Registration { id: registered.id, warning: registered.warning }))
@@ -90,6 +92,7 @@ async fn deregister_service(
     Path(ServiceId { id }): Path<ServiceId>,
     _: Query<NoParameters>,
 ) -> ApiResult<Json<Registration>> {
+    cx.access().require_service_change(ServiceAction::Deregister, &id).map_err(registry_error)?;
     let warning = cx.core().local().deregister(&id).await.map_err(registry_error)?;
     Ok(Json(Registration { id, warning }))
 }
@@ -135,6 +138,7 @@ async fn fail_check(
 }
 
 async fn report(cx: &Context, id: String, check: Option<String>, result: Result<(), String>) -> ApiResult {
+    cx.access().require_service(&id).map_err(registry_error)?;
     cx.core().local().report(&id, check.as_deref(), result).await.map_err(registry_error)?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
@@ -176,6 +180,7 @@ async fn undrain_service(
 }
 
 async fn set_service_drained(cx: &Context, id: String, drained: bool) -> ApiResult<Json<Drain>> {
+    cx.access().require_service_drain(&id, drained).map_err(registry_error)?;
     let warning = cx.core().local().set_drained(&id, drained).await.map_err(registry_error)?;
     Ok(Json(Drain { drained, warning }))
 }
@@ -285,10 +290,11 @@ fn tags_error(error: TagsError) -> ApiError {
     }
 }
 
-fn registry_error(error: RegistryError) -> ApiError {
+pub(super) fn registry_error(error: RegistryError) -> ApiError {
     let status = match error {
         RegistryError::Invalid(..) => StatusCode::BAD_REQUEST,
         RegistryError::Unknown(..) | RegistryError::UnknownCheck(..) => StatusCode::NOT_FOUND,
+        RegistryError::Refused(..) => StatusCode::FORBIDDEN,
         RegistryError::Configured(..) => StatusCode::CONFLICT,
         RegistryError::NotSaved(..) => StatusCode::INSUFFICIENT_STORAGE,
         RegistryError::ShuttingDown | RegistryError::NotAnnounced(_) => StatusCode::SERVICE_UNAVAILABLE,

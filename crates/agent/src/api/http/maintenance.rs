@@ -10,7 +10,7 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::connection::Context;
 use super::error::{ApiError, ApiResult};
-use super::local::{Drain, require_empty};
+use super::local::{Drain, registry_error, require_empty};
 use super::parameters::not_empty;
 
 pub(super) fn routes() -> OpenApiRouter {
@@ -71,6 +71,7 @@ async fn undrain_member(
 const BODY_REMEDY: &str = "give 'service' and 'reason' in the URL";
 
 async fn apply(cx: &Context, member: &str, drain: MemberDrain) -> ApiResult<Json<Drain>> {
+    cx.access().require_drain(Some(member), &drain).map_err(registry_error)?;
     let warning = cx.core().drain_member(Some(member), &drain).await.map_err(api_error)?;
     Ok(Json(Drain { drained: drain.drained, warning }))
 }

@@ -14,11 +14,14 @@ mod members;
 mod page;
 mod parameters;
 mod queries;
+pub(super) mod rights;
 pub(super) mod routes;
 mod service_discovery;
 mod services;
 mod socket;
 mod status;
+mod stream;
+mod tls;
 mod values;
 
 use std::net::SocketAddr;
@@ -26,12 +29,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use self::auth::Auth;
 use self::connection::Api;
 pub(crate) use self::connection::CONNECTIONS_MAX;
+use self::tls::Tls;
 use super::connection_limit::ConnectionLimit;
 use super::listen_error::ListenError;
 use super::server::{Protocol, Server, listen};
@@ -45,18 +50,25 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct BoundListener {
     listener: TcpListener,
     address: SocketAddr,
+    tls: Tls,
 }
 
 impl BoundListener {
-    pub(crate) async fn bind(address: SocketAddr, kept: &mut KeptSockets) -> Result<Self, ListenError> {
+    /// Without `tls`, the server uses plain HTTP.
+    pub(crate) async fn bind(
+        address: SocketAddr,
+        tls: Option<Arc<ServerConfig>>,
+        kept: &mut KeptSockets,
+    ) -> Result<Self, ListenError> {
         let remedy = "set another address with -http-addr or 'http_addr', or remove the setting to disable the HTTP API";
-        Self::bind_as("HTTP", address, remedy, kept).await
+        Self::bind_as("HTTP", address, tls, remedy, kept).await
     }
 
     /// Binds the address of another API. `server` and `remedy` are for the error.
     pub(super) async fn bind_as(
         server: &'static str,
         address: SocketAddr,
+        tls: Option<Arc<ServerConfig>>,
         remedy: &str,
         kept: &mut KeptSockets,
     ) -> Result<Self, ListenError> {
@@ -65,7 +77,7 @@ impl BoundListener {
 
         let listener = listen(server, address, kept).await.map_err(error)?;
         let address = listener.local_addr().map_err(error)?;
-        Ok(Self { listener, address })
+        Ok(Self { listener, address, tls: Tls::new(address, tls) })
     }
 
     /// The bound address, with the actual port.
@@ -96,15 +108,20 @@ impl HttpServer {
         limit: ConnectionLimit,
         readable: &str,
     ) -> Self {
-        let BoundListener { listener, address } = bound;
+        let BoundListener { listener, address, tls } = bound;
         let auth = Auth::new(token.as_bytes(), address.ip());
         if matches!(auth, Auth::ReadOnly) {
             let risk = format!("clients without a token can read {readable}");
             log::warn!(target: "agent.http", "{risk} at {address}: set rpc_auth, or listen on loopback");
         }
 
-        let api = Arc::new(Api::new(core, auth, router, limit));
+        let api = Arc::new(Api::new(core, auth, router, limit, tls));
         Self { api: api.clone(), server: Server::start(api, listener) }
+    }
+
+    /// Sets the certificate for new connections. With `None`, they use plain HTTP.
+    pub(crate) fn set_tls(&self, config: Option<Arc<ServerConfig>>) {
+        self.api.tls.replace(config);
     }
 
     /// Closes the listener, and waits for responses in progress. Streams end only with the node.

@@ -17,12 +17,12 @@ use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
 use utoipa::openapi::{Content, Deprecated, Ref, ResponseBuilder};
 use utoipa_axum::{router::OpenApiRouter, routes};
 
-use super::auth::AuthError;
+use super::auth::{AuthError, bearer_token};
 use super::connection::Context;
 use super::error::{ApiError, ApiResult, ErrorDocument, bad_request, error_document};
 use super::{
-    deprecated, events, history, local, maintenance, members, page, queries, service_discovery, services,
-    status, values,
+    deprecated, events, history, local, maintenance, members, page, queries, rights, service_discovery,
+    services, status, values,
 };
 use crate::api::WRONG_TOKEN_DELAY;
 use crate::support::text::{printable, quote};
@@ -45,12 +45,17 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
     title = "Serf agent",
     version = "1",
     description = "Members, services, shared values, events, queries and metrics of one agent. If `rpc_auth` is \
-                   set, all paths except `/healthz`, `/readyz` and `/v1/openapi.json` require it as a bearer token."
+                   set, all paths except `/healthz`, `/readyz` and `/v1/openapi.json` require it as a bearer token. \
+                   One of `tokens` can replace it; a request beyond its rights gets the status 403."
 ))]
 struct Description;
 
-/// Creates the routes with their OpenAPI document.
 pub(super) fn router() -> Router {
+    documented_routes().merge(page::routes()).layer(from_fn(complete))
+}
+
+/// Creates the routes with their OpenAPI document.
+pub(super) fn documented_routes() -> Router {
     let (router, mut document) = OpenApiRouter::with_openapi(Description::openapi())
         .routes(routes!(members::members))
         .routes(routes!(events::stream_events, events::fire_event))
@@ -73,6 +78,7 @@ pub(super) fn router() -> Router {
         .routes(routes!(deprecated::deprecated_event))
         .routes(routes!(deprecated::deprecated_query))
         .routes(routes!(deprecated::deprecated_stats))
+        .route_layer(from_fn(rights::check))
         .route_layer(from_fn(authorize::<BODY_MAX>))
         .routes(routes!(status::health))
         .routes(routes!(status::ready))
@@ -95,7 +101,7 @@ pub(super) fn router() -> Router {
 
     let document = document.to_json().expect("the document has string keys");
     let document = ([(CONTENT_TYPE, "application/json")], document);
-    router.merge(page::routes()).route("/v1/openapi.json", get(document)).layer(from_fn(complete))
+    router.route("/v1/openapi.json", get(document))
 }
 
 /// Runs the handler of a request. Converts errors to JSON, sets the common headers, and counts and logs the request.
@@ -150,7 +156,7 @@ pub(in crate::api) async fn authorize<const MAX: usize>(
 ) -> ApiResult {
     let (mut parts, body) = request.into_parts();
     complete_host(&mut parts);
-    if let Err(error) = cx.api.auth.check(&parts.headers, parts.method.is_safe()) {
+    if let Err(error) = authenticate(&cx, &parts) {
         cx.api.logs.auth.log(format_args!(
             "denied {}: {error} from={}",
             logged(parts.uri.path()),
@@ -180,6 +186,21 @@ pub(in crate::api) async fn authorize<const MAX: usize>(
     // The request is complete. From here on the connection counts as active.
     let _active = cx.slot.begin();
     Ok(next.run(Request::from_parts(parts, body.into())).await)
+}
+
+/// Admits a request, and gives its connection the rights of its token.
+fn authenticate(cx: &Context, request: &Parts) -> Result<(), AuthError> {
+    let token = match cx.api.auth.check(&request.headers, request.method.is_safe()) {
+        Ok(()) => None,
+        Err(AuthError::WrongToken) => {
+            let secret = bearer_token(&request.headers)?;
+            Some(cx.core().tokens().find(secret).ok_or(AuthError::WrongToken)?)
+        }
+        Err(error) => return Err(error),
+    };
+
+    cx.access().set_token(token);
+    Ok(())
 }
 
 /// Sets `Host` to the host that the request is for (RFC 9112, sections 3.2.2 and 3.3). An absolute URL overrides the

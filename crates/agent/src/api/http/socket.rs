@@ -16,26 +16,40 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
 #[derive(Clone)]
-pub(super) struct Socket(Arc<TcpStream>);
+pub(super) struct Socket {
+    stream: Arc<TcpStream>,
+    has_tls: bool,
+}
 
 impl Socket {
-    pub(super) fn new(stream: TcpStream) -> Self {
+    pub(super) fn new(stream: TcpStream, has_tls: bool) -> Self {
         // Responses and events are written whole, so Nagle's algorithm would only delay them.
         let _ = stream.set_nodelay(true);
-        Self(Arc::new(stream))
+        Self { stream: Arc::new(stream), has_tls }
+    }
+
+    /// Waits for the next byte, and leaves it unread. `None` if the input has ended.
+    pub(super) async fn peek(&self) -> Option<u8> {
+        let mut byte = [0];
+        match self.stream.peek(&mut byte).await {
+            Ok(1..) => Some(byte[0]),
+            _ => None,
+        }
     }
 
     /// Completes when the client has closed its sending side, or both sides. Never completes if a further
     /// request arrives first.
+    ///
+    /// With TLS, any input counts as the end: a client closes with an encrypted alert, which looks like a request.
     pub(super) async fn input_ended(&self) {
-        if let Ok(1..) = self.0.peek(&mut [0]).await {
+        if self.peek().await.is_some() && !self.has_tls {
             pending().await
         }
     }
 
     /// Completes when the connection is reset.
     pub(super) async fn reset(&self) {
-        let _ = self.0.ready(Interest::ERROR).await;
+        let _ = self.stream.ready(Interest::ERROR).await;
     }
 }
 
@@ -46,8 +60,8 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         loop {
-            ready!(self.0.poll_read_ready(cx))?;
-            match self.0.try_read_buf(buffer) {
+            ready!(self.stream.poll_read_ready(cx))?;
+            match self.stream.try_read_buf(buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 result => return Poll::Ready(result.map(drop)),
             }
@@ -66,8 +80,8 @@ impl AsyncWrite for Socket {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         loop {
-            ready!(self.0.poll_write_ready(cx))?;
-            match self.0.try_write_vectored(slices) {
+            ready!(self.stream.poll_write_ready(cx))?;
+            match self.stream.try_write_vectored(slices) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 result => return Poll::Ready(result),
             }
@@ -83,6 +97,6 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(SockRef::from(&*self.0).shutdown(Shutdown::Write))
+        Poll::Ready(SockRef::from(&*self.stream).shutdown(Shutdown::Write))
     }
 }

@@ -20,10 +20,11 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::connection::Context;
-use super::error::{ApiError, ApiResult, bad_request, node_error, unavailable};
+use super::error::{ApiError, ApiResult, bad_request, forbidden, node_error, unavailable};
 use super::parameters::{NoParameters, not_empty};
 use crate::core::values::error::ValueError;
 use crate::core::values::history::with_origin;
+use crate::model::tokens::{Need, Right};
 use crate::support::text::quote;
 use crate::support::time_text::rfc3339;
 
@@ -114,6 +115,7 @@ struct WrittenValue {
 #[utoipa::path(get, path = "/v1/kv", params(ListParameters),
     responses((status = 200, description = "The values, sorted by key.", body = SharedValueList)))]
 async fn list_values(cx: Context, Query(parameters): Query<ListParameters>) -> ApiResult {
+    cx.access().require(Need::Prefix(Right::ReadValue, &parameters.prefix)).map_err(forbidden)?;
     let values = cx.core().list_values(&parameters.prefix).await.map_err(value_error)?;
 
     let pieces = stream::unfold(values.into_iter().enumerate(), async |mut values| {
@@ -154,6 +156,8 @@ fn next_piece(values: &mut impl Iterator<Item = (usize, SharedValue)>) -> Vec<u8
             ("x-serf-writer" = String,
                 description = "The percent-encoded name of the member that has written the value. Absent if it is unknown.")))))]
 async fn get_value(cx: Context, Path(key): Path<String>, _: Query<NoParameters>) -> ApiResult {
+    cx.access().require(Need::Name(Right::ReadValue, &key)).map_err(forbidden)?;
+
     let Some(value) = cx.core().value(&key).await.map_err(value_error)? else {
         return Err((StatusCode::NOT_FOUND, format!("the key {} does not exist", quote(key.as_bytes()))));
     };
@@ -186,6 +190,8 @@ fn percent_encoded(name: &str) -> String {
     responses((status = 200, description = "The versions that this agent has seen.", body = ValueHistory)))]
 async fn value_history(cx: Context, Query(parameters): Query<HistoryParameters>) -> ApiResult {
     let key = parameters.key;
+    cx.access().require(Need::Name(Right::ReadValue, &key)).map_err(forbidden)?;
+
     let versions = cx.core().value_history(&key).await.map_err(value_error)?;
     if versions.is_empty() {
         let message = format!("this agent has no version of the key {}", quote(key.as_bytes()));
@@ -246,6 +252,7 @@ async fn write(cx: &Context, change: Change, parameters: &WriteParameters, heade
         return Err(bad_request("'copies' is 0; it counts the agent, so give at least 1"));
     }
 
+    cx.access().require_keys(&[change.key()]).map_err(forbidden)?;
     let warning = cx.core().values().write(&change, copies.unwrap_or(1)).await.map_err(value_error)?;
     Ok(Json(WrittenValue { key: change.key().to_owned(), warning }).into_response())
 }

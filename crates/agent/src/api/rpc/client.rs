@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use super::encoded_members::{EncodedMembers, MemberListCache};
 use super::listener::WriteHalf;
 use crate::api::ClientErrorLogs;
+use crate::api::access::Access;
 use crate::core::Core;
 
 /// How long a client may take to read a response. Then its connection is closed.
@@ -31,12 +32,14 @@ pub(super) struct Client {
     pub(super) shared: Arc<Shared>,
     /// The address or the process of the client, for log lines.
     pub(super) from: String,
+    pub(super) access: Access,
     writer: Mutex<WriteHalf>,
 }
 
 impl Client {
     pub(super) fn new(shared: Arc<Shared>, from: String, writer: WriteHalf) -> Self {
-        Self { shared, from, writer: Mutex::new(writer) }
+        let access = Access::new(shared.core.clone());
+        Self { shared, from, access, writer: Mutex::new(writer) }
     }
 
     pub(super) fn core(&self) -> &Core {

@@ -85,9 +85,9 @@ pub(super) async fn doctor(core: &Core, seq: u64, request: DoctorRequest) -> Vec
 }
 
 /// Responds with the history of one member, or else of all members.
-pub(super) fn history(core: &Core, seq: u64, member: Option<Name>) -> Vec<u8> {
+pub(super) fn history(core: &Core, seq: u64, member: Option<Name>, errors: CheckErrors) -> Vec<u8> {
     let mut body = HistoryEnvelope::default();
-    match core.history(member, CheckErrors::Included) {
+    match core.history(member, errors) {
         Ok(history) => {
             body.history = Some(history);
             reply_with(seq, "", &body)
@@ -134,9 +134,9 @@ pub(super) async fn conditions(core: &Core, seq: u64, filter: &Filter) -> Vec<u8
 }
 
 /// Responds with the statistics of the agent, and with [`WARNINGS_SECTION`] if there is a list of warnings.
-pub(super) fn stats(core: &Core, seq: u64, warnings: Option<Vec<String>>) -> Vec<u8> {
+pub(super) fn stats(core: &Core, seq: u64, scripts: Scripts, warnings: Option<Vec<String>>) -> Vec<u8> {
     let mut sections: Vec<(&str, Pairs<Text>)> = Vec::new();
-    for section in core.info(Scripts::Whole) {
+    for section in core.info(scripts) {
         sections.push((section.name, section.values.into_iter().collect()));
     }
     if let Some(warnings) = warnings {

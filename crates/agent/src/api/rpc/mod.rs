@@ -8,6 +8,7 @@ pub(crate) mod listener;
 mod members_request;
 pub(crate) mod queries;
 mod records;
+mod rights;
 mod session;
 mod streams;
 

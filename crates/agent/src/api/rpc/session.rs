@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_client::message::MembersResponse;
+use serfdom_client::message::{MembersFilteredRequest, MembersResponse};
 use serfdom_client::{BadMessage, CloseReason, Connection, Request, Step, reply, reply_with};
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::swim::Kind;
@@ -16,10 +16,12 @@ use super::client::{Client, Shared};
 use super::commands::{self, ResponseWithWarnings, call_response, encoded_key, outcome};
 use super::listener::{ReadHalf, RpcListener};
 use super::members_request::MembersRequest;
+use super::rights::{check_command, check_members_request, refusal_response};
 use super::streams::{Opened, StreamError, Streams};
 use crate::api::WRONG_TOKEN_DELAY;
 use crate::api::connection_limit::Slot;
 use crate::api::server::Accepted;
+use crate::core::info::Scripts;
 use crate::core::keys::KeyCommand;
 use crate::core::member_filter::Filter;
 
@@ -38,15 +40,20 @@ struct Session {
     warnings: Option<Vec<String>>,
 }
 
-/// Serves a client until it disconnects. Its streams end with the future.
+/// Serves a client until it disconnects, or a reload removes its token. Its streams end with the future.
 pub(super) async fn run(shared: Arc<Shared>, accepted: Accepted<RpcListener>, slot: Arc<Slot>) {
     let Accepted { stream, from } = accepted;
     let client = Arc::new(Client::new(shared, from, stream.writer));
     let streams = Streams::new(client.clone(), slot.clone());
-    let mut session = Session { client, slot, streams, warnings: None };
+    let mut session = Session { client: client.clone(), slot, streams, warnings: None };
 
-    if let Err(error) = session.serve(stream.reader).await {
-        log::debug!(target: "agent.ipc", "connection of {} ended: {error}", session.client.from);
+    let served = tokio::select! {
+        biased;
+        () = client.access.revoked() => Ok(()),
+        served = session.serve(stream.reader) => served,
+    };
+    if let Err(error) = served {
+        log::debug!(target: "agent.ipc", "connection of {} ended: {error}", client.from);
     }
 }
 
@@ -58,7 +65,7 @@ impl Session {
 
         loop {
             let wrong_tokens = connection.wrong_tokens();
-            let Some(step) = connection.next_step() else {
+            let Some(step) = connection.next_step_with(|secret| self.accept_token(secret)) else {
                 // An authenticated client may stay silent until a limit closes its connection.
                 let read = if connection.is_admitted() {
                     reader.read(&mut buffer).await
@@ -106,11 +113,22 @@ impl Session {
         Ok(())
     }
 
+    /// Limits the connection to the rights of the token with this secret. Returns false if there is none.
+    fn accept_token(&self, secret: &[u8]) -> bool {
+        let Some(token) = self.client.core().tokens().find(secret) else { return false };
+        self.client.access.set_token(Some(token));
+        true
+    }
+
     /// Executes a request and responds.
     async fn execute(&mut self, seq: u64, request: Request) -> io::Result<()> {
         let client = self.client.clone();
         let core = client.core();
         let warnings = self.warnings.take();
+
+        if let Err(refusal) = check_command(&client.access, &request) {
+            return client.respond(&refusal_response(seq, request.command(), &refusal)).await;
+        }
 
         let response = match request {
             Request::Stream(request) => {
@@ -135,23 +153,18 @@ impl Session {
             }
 
             Request::Members => return self.list_members(seq, None).await,
-            Request::MembersFiltered(request) => match MembersRequest::decode(&request) {
-                Ok(MembersRequest::Members(filter)) => return self.list_members(seq, Some(filter)).await,
-                Ok(MembersRequest::Conditions(filter)) => commands::conditions(core, seq, &filter).await,
-                Ok(MembersRequest::Catalog { with_conditions }) => {
-                    commands::catalog(core, seq, with_conditions).await
-                }
-                Ok(MembersRequest::History(member)) => commands::history(core, seq, member),
-                Ok(MembersRequest::Call(call)) => return self.call(seq, call).await,
-                Err(error) => call_response(seq, Err(error)),
-            },
+            Request::MembersFiltered(request) => return self.members_filtered(seq, request).await,
 
             Request::Join(request) => commands::join(core, seq, request).await,
             Request::ForceLeave(request) => commands::force_leave(core, seq, request).await,
             Request::Event(request) => commands::user_event(core, seq, request).await,
             Request::Doctor(request) => commands::doctor(core, seq, request).await,
             Request::GetCoordinate(request) => commands::coordinate(core, seq, &request),
-            Request::Stats => commands::stats(core, seq, warnings),
+            Request::Stats => {
+                let scripts =
+                    if client.access.is_limited() { Scripts::WithoutArguments } else { Scripts::Whole };
+                commands::stats(core, seq, scripts, warnings)
+            }
 
             Request::InstallKey(key) => self.manage_keys(seq, KeyCommand::Install(encoded_key(&key))).await,
             Request::UseKey(key) => self.manage_keys(seq, KeyCommand::Use(encoded_key(&key))).await,
@@ -173,13 +186,42 @@ impl Session {
         client.respond(&response).await
     }
 
+    /// Executes one of the meanings of `members-filtered`, and responds.
+    async fn members_filtered(&mut self, seq: u64, request: MembersFilteredRequest) -> io::Result<()> {
+        let client = self.client.clone();
+        let core = client.core();
+
+        let request = match MembersRequest::decode(&request) {
+            Ok(request) => request,
+            Err(error) => return client.respond(&call_response(seq, Err(error))).await,
+        };
+        if let Err(error) = check_members_request(&client.access, &request) {
+            return client.respond(&call_response(seq, Err(error))).await;
+        }
+
+        let response = match request {
+            MembersRequest::Members(filter) => return self.list_members(seq, Some(filter)).await,
+            MembersRequest::Conditions(filter) => commands::conditions(core, seq, &filter).await,
+            MembersRequest::Catalog { with_conditions } => {
+                commands::catalog(core, seq, with_conditions).await
+            }
+            MembersRequest::History(member) => {
+                commands::history(core, seq, member, client.access.check_errors())
+            }
+            MembersRequest::Call(call) => return self.call(seq, call).await,
+        };
+        client.respond(&response).await
+    }
+
     /// Executes a call and responds, or starts a task that responds later.
     async fn call(&mut self, seq: u64, call: Call) -> io::Result<()> {
         let response = match call {
             // A call may have several steps. A task completes it even if the connection is closed.
             Call::Agent(call) => {
                 let core = self.client.shared.core.clone();
-                tokio::spawn(async move { call_response(seq, calls::execute(&core, call).await) }).await?
+                let errors = self.client.access.check_errors();
+                tokio::spawn(async move { call_response(seq, calls::execute(&core, call, errors).await) })
+                    .await?
             }
             Call::Query(call) => match self.streams.open_call(seq, call).await {
                 Ok(()) => return Ok(()),

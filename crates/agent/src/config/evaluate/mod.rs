@@ -12,6 +12,8 @@ mod node;
 mod services;
 mod sites;
 mod tasks;
+mod tls;
+mod tokens;
 mod warnings;
 
 use super::address::HostNames;
@@ -63,10 +65,12 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     let listeners = listeners::addresses(collector, &settings, names);
     listeners::validate_dns_domain(collector, &settings);
     let consul_datacenter = listeners::datacenter(collector, locality.site.as_deref());
+    let tls = tls::server_config(collector);
 
     let checks = tasks::checks(collector, &settings, &node.serf);
     let services = services::evaluate(collector, &checks, &node.serf);
     let templates = tasks::templates(collector, &settings);
+    let tokens = tokens::evaluate(collector, &settings);
 
     Config {
         settings,
@@ -80,11 +84,13 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
         dns_addr: listeners.dns,
         consul_addr: listeners.consul,
         consul_datacenter,
+        tls,
         locality,
         disable_remote_maintenance: collector.values().get("disable_remote_maintenance"),
         checks,
         services,
         templates,
+        tokens,
         values: collector.values().clone(),
     }
 }

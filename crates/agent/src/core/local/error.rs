@@ -6,6 +6,7 @@ use serfdom::proto::serf::TagsTooLong;
 
 use crate::config::service::InvalidDefinition;
 use crate::config::service::admission::{AdmissionError, TooLarge};
+use crate::model::tokens::Refusal;
 use crate::support::files::FileError;
 use crate::support::text::{list, logged_name, printable};
 
@@ -43,6 +44,9 @@ pub(crate) enum RegistryError {
     /// The service or the report is invalid, or the node has no room for it.
     #[error(transparent)]
     Invalid(#[from] InvalidChange),
+    /// The client's token lacks the right for the service.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
     /// The node has no service with this ID.
     #[error("this node has no service with the ID '{}'", logged_name(.0.as_bytes()))]
     Unknown(String),

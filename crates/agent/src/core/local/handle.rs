@@ -76,6 +76,12 @@ impl LocalNode {
         self.shared.read(|local| local.services().announced(id))
     }
 
+    /// The ID of the service that has this one of [`Definition::check_ids`].
+    pub(crate) fn service_of_check(&self, id: &str) -> Result<String, RegistryError> {
+        let (service, _) = self.shared.read(|local| local.services().find_check(id))?;
+        Ok(service)
+    }
+
     pub(crate) fn node_checks(&self) -> Vec<Check> {
         self.shared.read(|local| local.node_checks().to_vec())
     }

@@ -28,7 +28,8 @@ pub(crate) struct Results(Arc<Mutex<Table>>);
 struct Table {
     watches: BTreeMap<u64, Watch>,
     hasher: RandomState,
-    next_id: u64,
+    /// The number of watches so far.
+    opened: u64,
     /// The filters of the event streams whose clients can respond to queries.
     responders: Vec<Weak<[EventFilter]>>,
     /// Whether the agent is part of another program, which can respond to any query.
@@ -46,9 +47,8 @@ struct Watch {
 impl Results {
     pub(crate) fn new(is_embedded: bool) -> Self {
         let hasher = RandomState::new();
-        // Random, so that a restarted agent does not repeat an ID.
-        let next_id = hasher.hash_one(());
-        let table = Table { watches: BTreeMap::new(), hasher, next_id, responders: Vec::new(), is_embedded };
+        let table =
+            Table { watches: BTreeMap::new(), hasher, opened: 0, responders: Vec::new(), is_embedded };
         Self(Arc::new(Mutex::new(table)))
     }
 
@@ -61,8 +61,10 @@ impl Results {
             table.watches.remove(&oldest);
         }
 
-        let id = table.next_id;
-        table.next_id = id.wrapping_add(1);
+        // The hasher has a random key. So a restarted agent does not repeat an ID, and a client cannot derive the ID of
+        // a query for which its token has no right.
+        table.opened += 1;
+        let id = table.hasher.hash_one(table.opened);
 
         let watch = Watch {
             origin: origin.clone(),

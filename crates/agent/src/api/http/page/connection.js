@@ -62,7 +62,9 @@ class Session {
   /** @param {string} path */
   close(path) {
     this.#streams.get(path)?.abort();
-    if (this.#streams.delete(path) && path === "v1/events" && store.connection === "live") addGap();
+    if (this.#streams.delete(path) && path === "v1/events" && store.connection === "live" && !store.eventsError) {
+      addGap();
+    }
   }
 
   async #poll() {
@@ -171,7 +173,11 @@ class Session {
       const response = await request(path, { stream: true, signal: stream.signal });
       readStream(response, receive).then(() => fail(new PageError("the agent has closed the connection")), fail);
     } catch (error) {
-      fail(error);
+      // A token with limited rights cannot read events. The path stays in the list, so it is not requested again.
+      if (path === "v1/events" && statusOf(error) === 403) {
+        store.eventsError = reasonOf(error);
+        changed();
+      } else fail(error);
     }
     clearTimeout(timer);
   }
@@ -197,6 +203,7 @@ export const refresh = () => session?.wake();
 /** Follows the agent and reconnects, until the agent rejects the token. */
 export async function follow() {
   store.connection = "connecting";
+  store.eventsError = "";
   for (;;) {
     await untilVisible();
     otherTabs.postMessage("shown");

@@ -19,6 +19,8 @@ export const store = {
   history: null,
   /** @type {Change[]} The events since the page opened. The oldest is first. */
   events: [],
+  /** Why the agent refuses the stream of events. */
+  eventsError: "",
   /** @type {Map<string, Coordinate>} */
   coordinates: new Map(),
   /** @type {SharedValue[] | null} */

@@ -15,12 +15,13 @@ use self::call::AgentCall;
 use self::error::Outcome;
 use crate::api::call::encode;
 use crate::core::Core;
+use crate::history::CheckErrors;
 
-pub(super) async fn execute(core: &Core, call: AgentCall) -> Outcome {
+pub(super) async fn execute(core: &Core, call: AgentCall, errors: CheckErrors) -> Outcome {
     match call {
-        AgentCall::MemberHealth(name) => health::of_member(core, name).await,
-        AgentCall::Problems => health::problems(core).await,
-        AgentCall::CompleteProblems => health::complete_problems(core).await,
+        AgentCall::MemberHealth(name) => health::of_member(core, name, errors).await,
+        AgentCall::Problems => health::problems(core, errors).await,
+        AgentCall::CompleteProblems => health::complete_problems(core, errors).await,
 
         AgentCall::RotateKey(options) => Ok(encode(&core.rotations().start(options)?)),
         AgentCall::WaitForRotation(last) => Ok(encode(&core.rotations().wait(last.id, last.steps).await?)),

@@ -2,7 +2,7 @@
 
 import { h } from "../dom.js";
 import { heading, panel, searchBox } from "../parts.js";
-import { redraw } from "../store.js";
+import { redraw, store } from "../store.js";
 import { search } from "../text.js";
 import { allChanges, EVENTS_MAX, timeline } from "../timeline.js";
 
@@ -26,8 +26,12 @@ export function activityView({ parameters: { q } }) {
 
   const list = timeline(changes, { limit: EVENTS_MAX, none: q ? "Nothing matches" : "No changes yet" });
 
+  const events = store.eventsError
+    ? `Events and queries are not shown. ${store.eventsError}.`
+    : "Events and queries since this page opened.";
+
   return [
-    heading("Activity", "Changes from the agent's history. Events and queries since this page opened."),
+    heading("Activity", `Changes from the agent's history. ${events}`),
     panel(
       "Newest first",
       [searchBox("Search activity", "Member, service or event"), pause],

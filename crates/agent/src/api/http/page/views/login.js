@@ -20,7 +20,7 @@ export function loginView() {
   return h(
     "div.panel.login",
     null,
-    heading("This agent requires a token", ["Enter the value of ", code("rpc_auth"), ". The page does not store it."]),
+    heading("This agent requires a token", ["Enter a token, or ", code("rpc_auth"), ". The page does not store it."]),
     form.markup("Token", connect, [
       form.field("token", "Token", { type: "password", autocomplete: "off", required: true }),
       h("div.actions", null, h("button.primary", null, "Connect"), form.status()),

@@ -1,0 +1,192 @@
+//! The rights of one connection. Each server states what its requests need in a file `rights.rs`.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use serfdom_client::remote::wire::MemberDrain;
+use tokio::sync::watch;
+
+use crate::core::Core;
+use crate::core::local::error::RegistryError;
+use crate::history::{CheckErrors, ServiceAction};
+use crate::model::node::Node;
+use crate::model::tokens::{Need, Refusal, Right, Token};
+use crate::support::text::logged_name;
+
+/// Checks the requests of an admitted client, and records the writes of a token.
+pub(super) struct Access {
+    core: Arc<Core>,
+    /// `None` if the client has sent `rpc_auth`, or the agent requires no token.
+    token: watch::Sender<Option<Arc<Token>>>,
+}
+
+impl Access {
+    pub(super) fn new(core: Arc<Core>) -> Self {
+        Self { core, token: watch::Sender::new(None) }
+    }
+
+    /// Sets the token for the requests that follow. `None` grants all rights.
+    pub(super) fn set_token(&self, token: Option<Arc<Token>>) {
+        if *self.token.borrow() != token {
+            self.token.send_replace(token);
+        }
+    }
+
+    /// Whether the client has one of `tokens`.
+    pub(super) fn is_limited(&self) -> bool {
+        self.token.borrow().is_some()
+    }
+
+    /// The output of commands may be secret, so a token receives only what members announce.
+    pub(super) fn check_errors(&self) -> CheckErrors {
+        if self.is_limited() { CheckErrors::Announced } else { CheckErrors::Included }
+    }
+
+    /// Waits until a reload has removed or changed the client's token. The server then closes the connection.
+    pub(super) async fn revoked(&self) {
+        let mut tokens = self.token.subscribe();
+        loop {
+            let current = tokens.borrow_and_update().clone();
+            let Some(token) = current else {
+                let _ = tokens.changed().await;
+                continue;
+            };
+
+            tokio::select! {
+                biased;
+                _ = tokens.changed() => {}
+                () = self.core.tokens().removed(&token) => {
+                    log::info!(target: "agent", "closing a connection of a removed token: token={}", token.name);
+                    return;
+                }
+            }
+        }
+    }
+
+    pub(super) fn require(&self, need: Need<'_>) -> Result<(), Refusal> {
+        let Some(token) = self.token() else { return Ok(()) };
+        token.check(need).inspect_err(|refusal| self.core.tokens().refusals.log(refusal))
+    }
+
+    /// Like [`Self::require`], and logs the name of the token. `action` is the word for the request in the log.
+    pub(super) fn require_write(&self, action: &str, need: Need<'_>) -> Result<(), Refusal> {
+        self.require(need)?;
+
+        if let Need::Name(_, name) | Need::Prefix(_, name) = need {
+            self.log_write(action, name, 1);
+        }
+        Ok(())
+    }
+
+    /// For puts and deletions. One missing right refuses all of them. The log has their number and the first key.
+    pub(super) fn require_keys(&self, keys: &[&str]) -> Result<(), Refusal> {
+        for key in keys {
+            self.require(Need::Name(Right::Value, key))?;
+        }
+
+        if let Some(first) = keys.first() {
+            self.log_write("write-value", first, keys.len());
+        }
+        Ok(())
+    }
+
+    /// A registration also needs the right for the service that it replaces.
+    pub(super) fn require_registration(&self, id: &str, name: &str) -> Result<(), Refusal> {
+        self.require(Need::Name(Right::Service, name))?;
+        if self.is_limited()
+            && let Some(replaced) = self.service_name(id)
+        {
+            self.require(Need::Name(Right::Service, &replaced))?;
+        }
+
+        self.record_service_change(ServiceAction::Register, id);
+        Ok(())
+    }
+
+    /// For a request that names a service of this node by its ID, such as the report of a check.
+    pub(super) fn require_service(&self, id: &str) -> Result<(), RegistryError> {
+        if !self.is_limited() {
+            return Ok(());
+        }
+        self.require(Need::AnyPattern(Right::Service))?;
+
+        // The request must end here. It could otherwise change a foreign service whose registration is being stored.
+        let name = self.service_name(id).ok_or_else(|| RegistryError::Unknown(id.to_owned()))?;
+        Ok(self.require(Need::Name(Right::Service, &name))?)
+    }
+
+    /// Like [`Self::require_service`], and records the name of the token.
+    pub(super) fn require_service_change(
+        &self,
+        action: ServiceAction,
+        id: &str,
+    ) -> Result<(), RegistryError> {
+        self.require_service(id)?;
+        self.record_service_change(action, id);
+        Ok(())
+    }
+
+    /// Like [`Self::require_service`], for the service that has the check with this ID.
+    pub(super) fn require_check(&self, id: &str) -> Result<(), RegistryError> {
+        if !self.is_limited() {
+            return Ok(());
+        }
+        self.require_service(&self.core.local().service_of_check(id)?)
+    }
+
+    /// Like [`Self::require_check`], and logs the name of the token.
+    pub(super) fn require_check_removal(&self, id: &str) -> Result<(), RegistryError> {
+        self.require_check(id)?;
+        self.log_write("deregister-check", id, 1);
+        Ok(())
+    }
+
+    /// A token can drain only services of this node. `member` is `None` for this node.
+    pub(super) fn require_drain(
+        &self,
+        member: Option<&str>,
+        drain: &MemberDrain,
+    ) -> Result<(), RegistryError> {
+        let is_local = member.is_none_or(|member| member.as_bytes() == self.core.name().as_bytes());
+        match &drain.service {
+            Some(id) if is_local => self.require_service_drain(id, drain.drained),
+            _ => Ok(self.require(Need::RpcAuth)?),
+        }
+    }
+
+    /// For the start or the end of the drain of a service of this node.
+    pub(super) fn require_service_drain(&self, id: &str, is_drained: bool) -> Result<(), RegistryError> {
+        let action = if is_drained { ServiceAction::Drain } else { ServiceAction::Undrain };
+        self.require_service_change(action, id)
+    }
+
+    fn token(&self) -> Option<Arc<Token>> {
+        self.token.borrow().clone()
+    }
+
+    /// The name of the service of this node that has this ID.
+    fn service_name(&self, id: &str) -> Option<String> {
+        if let Some(service) = self.core.local().service(id) {
+            return Some(service.name.to_string());
+        }
+
+        // The tags of the member may describe it.
+        let node = Node::of(&self.core.node().local_member()?)?;
+        let service = node.services.iter().find(|service| service.id.as_str() == id)?;
+        Some(service.name.to_string())
+    }
+
+    fn record_service_change(&self, action: ServiceAction, id: &str) {
+        let name = self.token().map(|token| token.name.clone());
+        self.core.expect_service_change(id, action, name);
+        self.log_write(action, id, 1);
+    }
+
+    fn log_write(&self, action: impl Display, name: &str, count: usize) {
+        let Some(token) = self.token() else { return };
+
+        let name = logged_name(name.as_bytes());
+        let count = if count > 1 { format!(" count={count}") } else { String::new() };
+        log::info!(target: "agent", "allowed a write: token={} action={action} name={name}{count}", token.name);
+    }
+}

@@ -1,0 +1,94 @@
+//! What each route needs from a token.
+
+use axum::extract::{MatchedPath, Request};
+use axum::middleware::Next;
+
+use super::error::{ApiResult, forbidden};
+use super::request::Context;
+use crate::api::http::rights::{ALL_METHODS, Rule, need_of};
+use crate::model::tokens::Need::{AnyPattern, AnyToken, RpcAuth};
+use crate::model::tokens::Right::{ReadValue, Service, Value};
+
+const RULES: &[Rule] = &[
+    ("GET", "/v1/agent/checks", AnyToken),
+    ("GET", "/v1/agent/members", AnyToken),
+    ("GET", "/v1/agent/self", AnyToken),
+    ("GET", "/v1/agent/service/{id}", AnyToken),
+    ("GET", "/v1/agent/services", AnyToken),
+    ("GET", "/v1/catalog/datacenters", AnyToken),
+    ("GET", "/v1/catalog/node/", AnyToken),
+    ("GET", "/v1/catalog/node/{*name}", AnyToken),
+    ("GET", "/v1/catalog/nodes", AnyToken),
+    ("GET", "/v1/catalog/service/", AnyToken),
+    ("GET", "/v1/catalog/service/{*name}", AnyToken),
+    ("GET", "/v1/catalog/services", AnyToken),
+    ("GET", "/v1/health/checks/", AnyToken),
+    ("GET", "/v1/health/checks/{*name}", AnyToken),
+    ("GET", "/v1/health/node/", AnyToken),
+    ("GET", "/v1/health/node/{*name}", AnyToken),
+    ("GET", "/v1/health/service/", AnyToken),
+    ("GET", "/v1/health/service/{*name}", AnyToken),
+    ("GET", "/v1/health/state/", AnyToken),
+    ("GET", "/v1/health/state/{*status}", AnyToken),
+    ("GET", "/v1/query/{name}/execute", AnyToken),
+    ("GET", "/v1/status/leader", AnyToken),
+    ("GET", "/v1/status/peers", AnyToken),
+    // The routes that the agent lacks. They only return an error.
+    (ALL_METHODS, "/v1/{*path}", AnyToken),
+    ("PUT", "/v1/agent/check/deregister/{*id}", AnyPattern(Service)),
+    ("PUT", "/v1/agent/check/fail/{*id}", AnyPattern(Service)),
+    ("PUT", "/v1/agent/check/pass/{*id}", AnyPattern(Service)),
+    ("PUT", "/v1/agent/check/register", AnyPattern(Service)),
+    ("PUT", "/v1/agent/check/update/{*id}", AnyPattern(Service)),
+    ("PUT", "/v1/agent/check/warn/{*id}", AnyPattern(Service)),
+    ("PUT", "/v1/agent/service/deregister/{*id}", AnyPattern(Service)),
+    ("PUT", "/v1/agent/service/maintenance/{*id}", AnyPattern(Service)),
+    ("PUT", "/v1/agent/service/register", AnyPattern(Service)),
+    ("GET", "/v1/kv", AnyPattern(ReadValue)),
+    ("GET", "/v1/kv/", AnyPattern(ReadValue)),
+    ("GET", "/v1/kv/{*key}", AnyPattern(ReadValue)),
+    ("PUT DELETE", "/v1/kv", AnyPattern(Value)),
+    ("PUT DELETE", "/v1/kv/", AnyPattern(Value)),
+    ("PUT DELETE", "/v1/kv/{*key}", AnyPattern(Value)),
+    ("PUT", "/v1/agent/maintenance", RpcAuth),
+];
+
+/// Refuses a request whose token lacks the right for its route. A route without a rule needs `rpc_auth`.
+pub(super) async fn check(
+    cx: Context,
+    route: Option<MatchedPath>,
+    request: Request,
+    next: Next,
+) -> ApiResult {
+    // A request without a route gets 404.
+    if let Some(route) = route {
+        let need = need_of(RULES, request.method(), route.as_str()).unwrap_or(RpcAuth);
+        cx.access().require(need).map_err(forbidden)?;
+    }
+
+    Ok(next.run(request).await)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::fs;
+
+    use super::*;
+
+    /// A router cannot list its routes, so this reads the source.
+    #[test]
+    fn every_route_has_a_rule() {
+        let mut routes = BTreeSet::new();
+        for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/api/consul")).expect("the source")
+        {
+            let source = fs::read_to_string(entry.expect("an entry").path()).expect("a file");
+            for call in source.split(concat!(".route", "(")).skip(1) {
+                routes.insert(call.split('"').nth(1).expect("a path").to_owned());
+            }
+        }
+
+        let listed: BTreeSet<String> = RULES.iter().map(|(_, path, _)| (*path).to_owned()).collect();
+        assert_eq!(routes, listed);
+    }
+}

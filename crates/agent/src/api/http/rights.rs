@@ -1,0 +1,96 @@
+//! What each route needs from a token.
+
+use axum::extract::{MatchedPath, Request};
+use axum::http::Method;
+use axum::middleware::Next;
+
+use super::connection::Context;
+use super::error::{ApiResult, forbidden};
+use crate::model::tokens::Need::{self, AnyPattern, AnyToken, RpcAuth};
+use crate::model::tokens::Right::{Event, Query, ReadValue, Service, Value};
+
+/// The methods of a route, its path, and its need. With [`AnyPattern`], the handler also checks the name in the request.
+pub(in crate::api) type Rule = (&'static str, &'static str, Need<'static>);
+
+/// In place of the methods of a [`Rule`].
+pub(in crate::api) const ALL_METHODS: &str = "*";
+
+const RULES: &[Rule] = &[
+    ("GET", "/metrics", AnyToken),
+    ("GET", "/v1/coordinates", AnyToken),
+    ("GET", "/v1/history", AnyToken),
+    ("GET", "/v1/info", AnyToken),
+    ("GET", "/v1/local/tags", AnyToken),
+    ("GET", "/v1/members", AnyToken),
+    ("GET", "/v1/rtt", AnyToken),
+    ("GET", "/v1/sd/prometheus", AnyToken),
+    ("GET", "/v1/sd/traefik", AnyToken),
+    ("GET", "/v1/service-changes", AnyToken),
+    ("GET", "/v1/services", AnyToken),
+    ("GET", "/v1/services/{name}", AnyToken),
+    ("GET", "/v1/stats", AnyToken),
+    ("GET", "/v1/summary", AnyToken),
+    // It only returns an error.
+    (ALL_METHODS, "/v1/kv/", AnyToken),
+    ("PUT DELETE", "/v1/local/services/{id}", AnyPattern(Service)),
+    ("PUT DELETE", "/v1/local/services/{id}/drain", AnyPattern(Service)),
+    ("PUT", "/v1/local/services/{id}/fail", AnyPattern(Service)),
+    ("PUT", "/v1/local/services/{id}/pass", AnyPattern(Service)),
+    ("PUT DELETE", "/v1/members/{name}/drain", AnyPattern(Service)),
+    ("POST", "/v1/event", AnyPattern(Event)),
+    ("POST", "/v1/events", AnyPattern(Event)),
+    ("POST", "/v1/queries", AnyPattern(Query)),
+    ("POST", "/v1/query", AnyPattern(Query)),
+    ("GET", "/v1/kv", AnyPattern(ReadValue)),
+    ("GET", "/v1/kv-history", AnyPattern(ReadValue)),
+    ("GET", "/v1/kv/{*key}", AnyPattern(ReadValue)),
+    ("PUT DELETE", "/v1/kv/{*key}", AnyPattern(Value)),
+    // The stream has the payloads of all events and queries.
+    ("GET", "/v1/events", RpcAuth),
+    // A template can have any value, and secrets in its text.
+    ("GET", "/v1/render/{name}", RpcAuth),
+    ("PUT DELETE", "/v1/local/drain", RpcAuth),
+    ("PATCH", "/v1/local/tags", RpcAuth),
+];
+
+/// Refuses a request whose token lacks the right for its route. A route without a rule needs `rpc_auth`.
+pub(super) async fn check(cx: Context, route: MatchedPath, request: Request, next: Next) -> ApiResult {
+    let need = need_of(RULES, request.method(), route.as_str()).unwrap_or(RpcAuth);
+    cx.access().require(need).map_err(forbidden)?;
+
+    Ok(next.run(request).await)
+}
+
+pub(in crate::api) fn need_of(rules: &[Rule], method: &Method, route: &str) -> Option<Need<'static>> {
+    let method = if *method == Method::HEAD { "GET" } else { method.as_str() };
+    let has_method = |methods: &str| methods == ALL_METHODS || methods.split(' ').any(|name| name == method);
+
+    let (_, _, need) = rules.iter().find(|(methods, path, _)| *path == route && has_method(methods))?;
+    Some(*need)
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::{Body, to_bytes};
+    use tower_service::Service as _;
+
+    use super::*;
+    use crate::api::http::routes::documented_routes;
+
+    #[tokio::test]
+    async fn every_route_has_a_rule() {
+        let request = axum::http::Request::get("/v1/openapi.json").body(Body::empty()).expect("a request");
+        let response = documented_routes().call(request).await.expect("a response");
+        let text = to_bytes(response.into_body(), usize::MAX).await.expect("a body");
+        let document: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
+
+        for (path, operations) in document["paths"].as_object().expect("paths") {
+            let route = path.replace("{key}", "{*key}");
+            for method in operations.as_object().expect("operations").keys() {
+                let method: Method = method.to_uppercase().parse().expect("a method");
+                let needs_no_token = route == "/healthz" || route == "/readyz";
+                assert_eq!(need_of(RULES, &method, &route).is_none(), needs_no_token, "{method} {route}");
+            }
+        }
+    }
+}
