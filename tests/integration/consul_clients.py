@@ -326,6 +326,45 @@ def change_answers_only_its_queries(agent: Agent) -> None:
         print("ok: closed connections free their queries")
 
 
+def clients_use_tls(agent: Agent) -> None:
+    """Each reload gives the agent a new certificate, whose key has another format."""
+    settings = Path(f"{agent.label}.json")
+    settings.write_text(json.dumps(json.loads(settings.read_text()) | {"tls_cert_file": "cert.pem", "tls_key_file": "key.pem"}))
+    consul = f"CONSUL_HTTP_ADDR=https://{agent.address} CONSUL_CACERT=cert.pem consul"
+    curl = f"curl -s -o /dev/null -w '%{{http_code}}' --cacert cert.pem https://{agent.host}:7374/healthz || true"
+
+    for label, command in [
+        ("RSA PRIVATE KEY", "genrsa -traditional 2048"),
+        ("EC PRIVATE KEY", "ecparam -genkey -name secp384r1"),
+        ("PRIVATE KEY", "genpkey -algorithm ed25519"),
+    ]:
+        run(f"openssl {command} > key.pem")
+        assert f"BEGIN {label}" in Path("key.pem").read_text()
+        run(f"openssl req -x509 -days 1 -key key.pem -out cert.pem -subj /CN=agent -addext subjectAltName=IP:{agent.host}")
+        agent.process.send_signal(signal.SIGHUP)
+
+        until(f"the certificate for the {label}", lambda: run(curl), "200")
+        run(f"{consul} kv put tls '{label}'")
+        assert run(f"{consul} kv get tls") == f"{label}\n"
+
+    assert "use https://" in run(f"curl -s http://{agent.address}/v1/agent/self")
+
+
+def token_limits_the_command(program: str) -> None:
+    token = json.loads(run(f"{program} token ci -value='app/*' -format=json"))
+    agent = Agent(program, 9)
+    alone = {"node_name": agent.name, "rpc_auth": "the-secret-of-rpc-auth", "tokens": [token["entry"]]}
+    write(f"{agent.label}.json", json.dumps(agent.serf_settings() | alone))
+    agent.start()
+    until("the agent with tokens", lambda: agent.send("GET", "agent/self").status, 403)
+
+    flag = f"-token={token['secret']}"
+    consul_command(agent, f"kv put {flag} app/x 1")
+    assert consul_command(agent, f"kv get {flag} app/x").strip() == "1"
+    assert "lacks the right 'value' for 'db/x'" in consul_command(agent, f"kv put {flag} db/x 1 2>&1 || true")
+    print("ok: a token limits Consul's command")
+
+
 def test(program: str) -> None:
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
@@ -338,6 +377,8 @@ def test(program: str) -> None:
     change_answers_only_its_queries(agents[0])
     if not agents[0].is_consul:
         patroni_gets_no_session(agents[0])
+        token_limits_the_command(program)
+        clients_use_tls(agents[0])
 
 
 if __name__ == "__main__":
@@ -347,4 +388,4 @@ if __name__ == "__main__":
     if (path := shutil.which("prometheus")) and b"__meta_consul_" not in Path(path).read_bytes():
         print(f"skipped: {path} is built without Consul's discovery; see tests/integration/README.md")
         sys.exit(UNAVAILABLE)
-    sys.exit(isolate(test, "PROGRAM", ["ip", "ss"], ["consul", "patroni", "prometheus", "traefik"]))
+    sys.exit(isolate(test, "PROGRAM", ["curl", "ip", "openssl", "ss"], ["consul", "patroni", "prometheus", "traefik"]))

@@ -38,7 +38,7 @@ const FLAG_SYNONYMS: [(&[&str], &[&str]); 8] = [
 /// The ends or starts of errors that scripts match, with the remedies that they lack.
 const REMEDIES: [(&str, &str); 7] = [
     ("Authentication required", "the agent has a token. Set SERF_RPC_AUTH, or -rpc-auth-file."),
-    ("Invalid authentication token", "the token must equal 'rpc_auth' in the configuration of the agent."),
+    ("Invalid authentication token", "the token must be the agent's 'rpc_auth', or one of its 'tokens'."),
     ("Encoding error: Invalid output format", "-format is text or json."),
     ("Invalid format: ", "-format is text or json."),
     ("Error starting monitor: Unknown log level", "-log-level is trace, debug, info, warn or err."),

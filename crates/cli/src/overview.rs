@@ -15,6 +15,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 6] = [
             ("tags", "Set and remove the tags of this node"),
             ("keygen", "Create an encryption key"),
             ("keys", "List and change the keys of the cluster"),
+            ("token", "Create a token with limited rights for a client"),
         ],
     ),
     (

@@ -30,6 +30,7 @@ mod rtt;
 mod services;
 mod simulate;
 mod tags;
+mod token;
 pub(crate) mod version;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,6 +79,7 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &services::COMMAND,
     &simulate::COMMAND,
     &tags::COMMAND,
+    &token::COMMAND,
     &version::COMMAND,
 ];
 

@@ -48,6 +48,8 @@ mod template_targets;
 #[cfg(target_os = "linux")] // Other systems have a `script` with other flags.
 mod terminal;
 mod text_input;
+mod tls;
+mod tokens;
 mod unreachable;
 mod value_safety;
 mod versions;

@@ -1,0 +1,425 @@
+//! `serf token` and the setting `tokens`, on RPC, the HTTP API and Consul's API.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use serfdom_client::message::{
+    AuthRequest, CALL_STATUS, DoctorRequest, EventRequest, ForceLeaveRequest, JoinRequest, KeyRequest,
+    MembersFilteredRequest, MonitorRequest, QueryRequest, RespondRequest, StreamRequest, TagsRequest,
+};
+use serfdom_client::remote::wire::name;
+use serfdom_client::{Request, Text};
+
+use crate::agents::{Agent, Program};
+use crate::drains::reload;
+use crate::harness::consul::index;
+use crate::harness::host::{Host, free_address};
+use crate::harness::http::{self, Reply, send};
+use crate::harness::in_process::InProcess;
+use crate::harness::rpc::{RpcClient, connect_with_handshake, read_to_end};
+use crate::harness::wait::until;
+use crate::rolling_queries::{deploying, has_run};
+use crate::service_discovery::run;
+
+const ADMIN: &str = "the-secret-of-rpc-auth";
+const DENIED: &str = "Permission denied: the token";
+
+/// The names of the tokens that a request admits.
+type Allowed = &'static [&'static str];
+const ALL: Allowed = &["none", "service", "event", "query", "value", "read"];
+const NONE: Allowed = &[];
+const SERVICE: Allowed = &["service"];
+const VALUE: Allowed = &["value"];
+const READ: Allowed = &["value", "read"];
+
+struct Token {
+    name: &'static str,
+    secret: String,
+    entry: Value,
+}
+
+fn token(name: &'static str, rights: &[&str]) -> Token {
+    let output =
+        Command::new(Program::Ours.path()).args(["token", name, "-format=json"]).args(rights).output();
+    let document: Value = serde_json::from_slice(&output.expect("it starts").stdout).expect("JSON");
+    Token {
+        name,
+        secret: document["secret"].as_str().expect("a secret").to_owned(),
+        entry: document["entry"].clone(),
+    }
+}
+
+/// One token for each right, and one without any.
+fn tokens() -> [Token; 6] {
+    [
+        token("none", &[]),
+        token("service", &["-service=web"]),
+        token("event", &["-event=deploy"]),
+        token("query", &["-query=deploy"]),
+        token("value", &["-value=app/*"]),
+        token("read", &["-read-value=app/*"]),
+    ]
+}
+
+/// The service `db` belongs to no token.
+fn settings(tokens: &[Token]) -> Value {
+    let entries: Vec<&Value> = tokens.iter().map(|token| &token.entry).collect();
+    let db = json!({"name": "db", "port": 5432, "checks": [{"name": "up", "ttl": "1h"}]});
+    json!({"rpc_auth": ADMIN, "tokens": entries, "services": [db]})
+}
+
+fn request(address: &str, secret: &str, line: &str, body: &str) -> Reply {
+    send(address, line, &[&format!("Authorization: Bearer {secret}"), "Content-Type: application/json"], body)
+}
+
+fn assert_routes(address: &str, tokens: &[Token], routes: &[(&str, &str, Allowed)]) {
+    for (line, body, allowed) in routes {
+        for token in tokens {
+            let reply = request(address, &token.secret, line, body);
+            if allowed.contains(&token.name) {
+                assert!(reply.status < 300, "{}: {line}: {reply:?}", token.name);
+            } else {
+                assert!(
+                    reply.status == 403 && reply.body.contains(DENIED),
+                    "{}: {line}: {reply:?}",
+                    token.name
+                );
+            }
+        }
+    }
+}
+
+fn auth(secret: &str) -> Request {
+    Request::Auth(AuthRequest { auth_key: secret.into() })
+}
+
+fn connect(agent: &Host, secret: &str) -> RpcClient {
+    let mut client = RpcClient::new(connect_with_handshake(agent));
+    assert_eq!(error_of(&mut client, 2, &auth(secret)), "");
+    client
+}
+
+/// Sends a request, and returns the error of its response.
+fn error_of(client: &mut RpcClient, seq: u64, request: &Request) -> String {
+    client.send(seq, request);
+    loop {
+        let message = client.next();
+        if message.seq == seq {
+            return message.error;
+        }
+    }
+}
+
+fn call(name: &str, body: Value) -> Request {
+    let body = body.to_string();
+    let tags = Some([(body.as_str(), "")].into_iter().collect());
+    let status = Text::from(format!("{CALL_STATUS}{name}"));
+    Request::MembersFiltered(MembersFilteredRequest { tags, status, name: "".into() })
+}
+
+fn run_as(agent: &Host, secret: &str, command: &str, arguments: &str) -> (bool, String) {
+    run(agent, command, format!("-rpc-auth={secret} {arguments}").trim_end())
+}
+
+#[test]
+fn http_routes_admit_only_their_rights() {
+    let tokens = tokens();
+    let (_agent, address) = InProcess::with_http("a", settings(&tokens));
+    let (web, deploy) =
+        (r#"{"name": "web", "port": 80, "checks": [{"name": "up", "ttl": "1h"}]}"#, r#"{"name": "deploy"}"#);
+    let query = r#"{"name": "deploy", "timeout": 0.01}"#;
+
+    let routes: &[(&str, &str, Allowed)] = &[
+        ("GET /metrics", "", ALL),
+        ("GET /v1/members", "", ALL),
+        ("GET /v1/summary", "", ALL),
+        ("GET /v1/info", "", ALL),
+        ("GET /v1/history", "", ALL),
+        ("GET /v1/services/db", "", ALL),
+        ("GET /v1/sd/prometheus", "", ALL),
+        ("GET /v1/local/tags", "", ALL),
+        ("PUT /v1/local/services/web-1", web, SERVICE),
+        ("PUT /v1/local/services/web-1/pass", "", SERVICE),
+        ("PUT /v1/local/services/web-1/fail", "", SERVICE),
+        ("PUT /v1/local/services/web-1/drain", "", SERVICE),
+        ("DELETE /v1/members/a/drain?service=web-1", "", SERVICE),
+        ("PUT /v1/members/b/drain?service=web-1", "", NONE),
+        ("PUT /v1/local/services/web-1", r#"{"name": "db", "port": 80}"#, NONE),
+        ("DELETE /v1/local/services/web-1", "", SERVICE),
+        ("PUT /v1/local/services/db", web, NONE),
+        ("DELETE /v1/local/services/db", "", NONE),
+        ("PUT /v1/local/services/db/fail", "", NONE),
+        ("PUT /v1/local/services/db/drain", "", NONE),
+        ("PUT /v1/members/a/drain?service=db", "", NONE),
+        ("PUT /v1/members/a/drain", "", NONE),
+        ("PUT /v1/local/drain", "", NONE),
+        ("PATCH /v1/local/tags", r#"{"role": "lb"}"#, NONE),
+        ("POST /v1/events", deploy, &["event"]),
+        ("POST /v1/event", deploy, &["event"]),
+        ("POST /v1/events", r#"{"name": "reboot"}"#, NONE),
+        ("POST /v1/event", r#"{"name": "reboot"}"#, NONE),
+        ("POST /v1/queries", query, &["query"]),
+        ("POST /v1/query", query, &["query"]),
+        ("POST /v1/queries", r#"{"name": "reboot"}"#, NONE),
+        ("POST /v1/query", r#"{"name": "_serf_ping"}"#, NONE),
+        ("GET /v1/events", "", NONE),
+        ("GET /v1/render/list", "", NONE),
+        ("PUT /v1/kv/app/x", "1", VALUE),
+        ("GET /v1/kv/app/x", "", READ),
+        ("GET /v1/kv?prefix=app/", "", READ),
+        ("GET /v1/kv-history?key=app/x", "", READ),
+        ("DELETE /v1/kv/app/x", "", VALUE),
+        ("PUT /v1/kv/db/x", "1", NONE),
+        ("GET /v1/kv/db/x", "", NONE),
+        ("GET /v1/kv", "", NONE),
+        ("GET /v1/kv?prefix=app", "", NONE),
+        ("GET /v1/kv-history?key=db/x", "", NONE),
+        ("DELETE /v1/kv/db/x", "", NONE),
+    ];
+    assert_routes(&address, &tokens, routes);
+
+    assert_eq!(request(&address, ADMIN, "PUT /v1/kv/db/x", "1").status, 200);
+    assert_eq!(
+        request(&address, &tokens[5].secret, "GET /v1/kv/db/x", "").error(),
+        "Permission denied: the token 'read' lacks the right 'read_value' for 'db/x'"
+    );
+}
+
+#[test]
+fn consul_routes_admit_only_their_rights() {
+    let tokens = tokens();
+    let (_agent, address) = InProcess::with_consul("a", settings(&tokens));
+    let web = r#"{"ID": "web-1", "Name": "web", "Check": {"CheckID": "own", "TTL": "1h"}}"#;
+
+    let routes: &[(&str, &str, Allowed)] = &[
+        ("GET /v1/agent/self", "", ALL),
+        ("GET /v1/catalog/services", "", ALL),
+        ("GET /v1/health/service/db", "", ALL),
+        ("GET /v1/status/leader", "", ALL),
+        ("PUT /v1/agent/service/register", web, SERVICE),
+        ("PUT /v1/agent/check/register", r#"{"Name": "more", "ServiceID": "web-1", "TTL": "1h"}"#, SERVICE),
+        ("PUT /v1/agent/check/pass/own", "", SERVICE),
+        ("PUT /v1/agent/check/update/own", r#"{"Status": "warning"}"#, SERVICE),
+        ("PUT /v1/agent/check/deregister/own", "", SERVICE),
+        ("PUT /v1/agent/service/maintenance/web-1?enable=true", "", SERVICE),
+        ("PUT /v1/agent/service/deregister/web-1", "", SERVICE),
+        ("PUT /v1/agent/service/deregister/unknown", "", SERVICE),
+        ("PUT /v1/agent/service/register", r#"{"ID": "db-2", "Name": "db"}"#, NONE),
+        ("PUT /v1/agent/service/register", r#"{"ID": "db", "Name": "web"}"#, NONE),
+        ("PUT /v1/agent/check/register", r#"{"Name": "more", "ServiceID": "db", "TTL": "1h"}"#, NONE),
+        ("PUT /v1/agent/check/fail/service:db", "", NONE),
+        ("PUT /v1/agent/check/update/service:db", r#"{"Status": "critical"}"#, NONE),
+        ("PUT /v1/agent/check/deregister/service:db", "", NONE),
+        ("PUT /v1/agent/service/maintenance/db?enable=true", "", NONE),
+        ("PUT /v1/agent/service/deregister/db", "", NONE),
+        ("PUT /v1/agent/maintenance?enable=true", "", NONE),
+        ("PUT /v1/kv/app/x", "1", VALUE),
+        ("GET /v1/kv/app/x?raw", "", READ),
+        ("GET /v1/kv/app/?recurse", "", READ),
+        ("GET /v1/kv/app/?keys", "", READ),
+        ("DELETE /v1/kv/app/x", "", VALUE),
+        ("DELETE /v1/kv/app/?recurse", "", VALUE),
+        ("PUT /v1/kv/db/x", "1", NONE),
+        ("GET /v1/kv/db/x", "", NONE),
+        ("GET /v1/kv/?keys", "", NONE),
+        ("GET /v1/kv/app?recurse", "", NONE),
+        ("DELETE /v1/kv/db/x", "", NONE),
+        ("DELETE /v1/kv?recurse", "", NONE),
+    ];
+    assert_routes(&address, &tokens, routes);
+
+    let secret = &tokens[4].secret;
+    assert_eq!(send(&address, "PUT /v1/kv/app/x", &[&format!("X-Consul-Token: {secret}")], "1").status, 200);
+    assert_eq!(http::get(&address, &format!("/v1/kv/app/x?raw&token={secret}")).body, "1");
+    assert_eq!(request(&address, secret, "PUT /v1/txn", "[]").status, 501);
+}
+
+#[test]
+fn commands_and_calls_admit_only_their_rights() {
+    let tokens = tokens();
+    let agent = InProcess::start("a", settings(&tokens));
+
+    let event = |name: &str| Request::Event(EventRequest { name: name.into(), ..EventRequest::default() });
+    let query = |name: &str| Request::Query(QueryRequest { name: name.into(), ..QueryRequest::default() });
+    let to_member = |body: Value| json!({"member": "a", "timeout": {"secs": 1, "nanos": 0}, "body": body});
+    let watch = |query: &str| call(name::QUERIES_WATCH, to_member(json!({"name": query, "payload": ""})));
+    let open = |prefix: &str| call(name::VALUES_OPEN, json!({"prefix": prefix, "is_watch": true}));
+    let revert =
+        |prefix: &str| call(name::VALUES_REVERT_PREFIX, json!({"prefix": prefix, "is_dry_run": true}));
+    let drain = |member: &str, service: Value| {
+        let body = json!({"service": service, "drained": true, "reason": ""});
+        call(name::MAINTENANCE_DRAIN, json!({"member": member, "body": body}))
+    };
+
+    let requests: &[(Request, Allowed)] = &[
+        (Request::Members, ALL),
+        (Request::Stats, ALL),
+        (event("deploy"), &["event"]),
+        (event("reboot"), NONE),
+        (query("deploy"), &["query"]),
+        (query("reboot"), NONE),
+        (Request::Join(JoinRequest::default()), NONE),
+        (Request::Leave, NONE),
+        (Request::ForceLeave(ForceLeaveRequest::default()), NONE),
+        (Request::Tags(TagsRequest::default()), NONE),
+        (Request::Stream(StreamRequest { kind: "*".into() }), NONE),
+        (Request::Respond(RespondRequest::default()), NONE),
+        (Request::Monitor(MonitorRequest::default()), NONE),
+        (Request::Doctor(DoctorRequest::default()), NONE),
+        (Request::InstallKey(KeyRequest::default()), NONE),
+        (Request::UseKey(KeyRequest::default()), NONE),
+        (Request::RemoveKey(KeyRequest::default()), NONE),
+        (Request::ListKeys, NONE),
+        (call(name::HEALTH_PROBLEMS, json!(null)), ALL),
+        (call(name::VALUES_STATUS, json!(null)), ALL),
+        (call(name::SERVICES_REGISTER, json!({"name": "web", "port": 80})), SERVICE),
+        (call(name::SERVICES_DRAIN, json!({"id": "web", "drained": true})), SERVICE),
+        (drain("a", json!("web")), SERVICE),
+        (drain("b", json!("web")), NONE),
+        (drain("a", json!(null)), NONE),
+        (call(name::SERVICES_DEREGISTER, json!("web")), SERVICE),
+        (call(name::SERVICES_REGISTER, json!({"id": "db", "name": "web", "port": 80})), NONE),
+        (call(name::SERVICES_DEREGISTER, json!("db")), NONE),
+        (call(name::SERVICES_DRAIN, json!({"id": "db", "drained": true})), NONE),
+        (call(name::SERVICES_REPORT, json!({"id": "db", "result": {"Ok": null}})), NONE),
+        (call(name::MAINTENANCE_RESTART, json!({"body": {"run_id": 0}})), NONE),
+        (call(name::KEYS_WAIT, json!({"id": 0, "steps": 0})), NONE),
+        (watch("deploy"), &["query"]),
+        (watch("reboot"), NONE),
+        (call(name::QUERIES_PROGRESS, to_member(json!(0))), &["query"]),
+        (call(name::VALUES_GET, json!({"key": "app/x"})), READ),
+        (call(name::VALUES_GET, json!({"key": "db/x"})), NONE),
+        (call(name::VALUES_GET_VERSION, json!({"key": "db/x"})), NONE),
+        (call(name::VALUES_HISTORY, json!({"key": "db/x"})), NONE),
+        (open("app/"), READ),
+        (open("app"), NONE),
+        (call(name::VALUES_OPEN_VERSIONS, json!({"prefix": "", "is_watch": false})), NONE),
+        (call(name::VALUES_DELETE_PREFIX, json!({"prefix": "app/"})), VALUE),
+        (call(name::VALUES_DELETE_PREFIX, json!({"prefix": ""})), NONE),
+        (revert("app/"), VALUE),
+        (revert(""), NONE),
+        (call(name::VALUES_FLUSH, json!({"copies": 1})), VALUE),
+        (call(name::VALUES_DISCARD, json!(null)), NONE),
+        (call(name::VALUES_FORGET, json!(null)), NONE),
+    ];
+
+    for token in &tokens {
+        let mut client = connect(&agent, &token.secret);
+        for (seq, (request, allowed)) in (10..).zip(requests) {
+            let error = error_of(&mut client, seq, request);
+            let is_expected =
+                if allowed.contains(&token.name) { error.is_empty() } else { error.starts_with(DENIED) };
+            assert!(is_expected, "{}: {request:?}: {error}", token.name);
+        }
+    }
+}
+
+#[test]
+fn connection_keeps_its_first_token() {
+    let tokens = [token("none", &[])];
+    let agent = InProcess::start("a", settings(&tokens));
+    let mut client = connect(&agent, &tokens[0].secret);
+
+    assert_eq!(error_of(&mut client, 3, &auth(ADMIN)), "Invalid authentication token");
+    assert!(error_of(&mut client, 4, &Request::ListKeys).starts_with(DENIED));
+}
+
+#[test]
+fn token_for_a_query_can_deploy() {
+    let tokens = [token("ci", &["-query=deploy"])];
+    let agent = deploying("a", "echo installed", json!({"rpc_auth": ADMIN, "tokens": [&tokens[0].entry]}));
+
+    let (is_ok, text) = run_as(&agent, &tokens[0].secret, "query", "-at-a-time=1 -results deploy");
+    assert!(is_ok && text.contains("1 ok, 0 failed") && has_run(&agent), "{text}");
+
+    let (is_ok, text) = run_as(&agent, &tokens[0].secret, "info", "");
+    assert!(is_ok && !text.contains("echo installed"), "{text}");
+}
+
+#[test]
+fn token_reads_no_output_of_checks() {
+    let tokens = [token("none", &[])];
+    let mut settings = settings(&tokens);
+    settings["checks"] = json!([{"name": "disk", "run": "echo hidden-output; false", "falls": 1}]);
+    let agent = InProcess::start("a", settings);
+    until("the output", || run_as(&agent, ADMIN, "checks", "").1.contains("hidden-output").then_some(()));
+
+    for command in ["checks", "history"] {
+        let (_, text) = run_as(&agent, &tokens[0].secret, command, "");
+        assert!(!text.contains("hidden-output") && !text.contains(DENIED), "{text}");
+    }
+}
+
+#[test]
+fn log_and_history_name_the_token_of_a_write() {
+    let tokens = [token("ci", &["-service=web", "-value=app/*"])];
+    let (agent, address) = InProcess::with_http("a", settings(&tokens));
+    let secret = &tokens[0].secret;
+
+    assert!(run_as(&agent, secret, "kv", "put app/x 1").0);
+    agent.wait_log("allowed a write: token=ci action=write-value name=app/x");
+
+    let (is_ok, text) = run_as(&agent, secret, "kv", "put db/x 1");
+    assert!(!is_ok && text.contains("lacks the right 'value' for 'db/x'"), "{text}");
+
+    assert_eq!(
+        request(&address, secret, "PUT /v1/local/services/web", r#"{"name": "web", "port": 80}"#).status,
+        200
+    );
+    until("the entry", || {
+        request(&address, secret, "GET /v1/history", "").body.contains("token 'ci'").then_some(())
+    });
+}
+
+/// Opens a stream or a blocking query.
+fn open(address: &str, secret: &str, url: &str) -> TcpStream {
+    let mut stream = http::connect(address);
+    write!(stream, "GET {url} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {secret}\r\n\r\n")
+        .expect("written");
+    stream
+}
+
+#[test]
+fn reload_closes_only_the_connections_of_a_removed_token() {
+    let tokens = [token("kept", &[]), token("removed", &["-read-value=app/*"])];
+    let (address, consul) = (free_address(), free_address());
+    let config = |tokens: &[Token]| {
+        let mut config = settings(tokens);
+        config["http_addr"] = json!(address);
+        config["consul_addr"] = json!(consul);
+        config
+    };
+    let mut agent = Agent::new(Program::Ours, "a", &["-config-file=config.json"]);
+    agent.write("config.json", &config(&tokens).to_string());
+    agent.spawn(&[]);
+    for listener in [&agent.rpc, &address, &consul] {
+        until("the agent listens", || TcpStream::connect(listener).ok());
+    }
+    let secret = &tokens[1].secret;
+
+    let mut kept = connect(&agent, &tokens[0].secret);
+    let mut watch = connect(&agent, secret);
+    assert_eq!(
+        error_of(&mut watch, 3, &call(name::VALUES_OPEN, json!({"prefix": "app/", "is_watch": true}))),
+        ""
+    );
+
+    let mut stream = open(&address, secret, "/v1/service-changes");
+    stream.read_exact(&mut [0; 12]).expect("a response");
+
+    let index = index(&request(&consul, secret, "GET /v1/kv/app/x", ""));
+    let blocked = open(&consul, secret, &format!("/v1/kv/app/x?index={index}&wait=10m"));
+    let is_blocked =
+        || request(&address, ADMIN, "GET /metrics", "").body.contains("serf_consul_blocking_queries 1");
+    until("the query blocks", || is_blocked().then_some(()));
+
+    reload(&agent, &config(&tokens[..1]));
+
+    read_to_end(watch.stream);
+    read_to_end(stream);
+    assert!(read_to_end(blocked).is_empty());
+    assert_eq!(request(&address, secret, "GET /v1/members", "").status, 401);
+    assert_eq!(error_of(&mut kept, 3, &Request::Members), "");
+}
