@@ -67,8 +67,8 @@ impl RoundTrips {
     /// Returns the times of the member and of its site.
     fn add(&mut self, config: &Config, members: &Members, slot: Slot, time: Duration) -> [&mut Times; 2] {
         let time = time.min(longest(config));
-        let site = self.sites.entry(members.remote_site(slot).cloned()).or_insert(Times::new(time));
-        let member = self.members.entry(slot).or_insert(Times::new(site.recent[1]));
+        let site = self.sites.entry(members.remote_site(slot).cloned()).or_insert_with(|| Times::new(time));
+        let member = self.members.entry(slot).or_insert_with(|| Times::new(site.recent[1]));
 
         member.recent = [member.recent[1], time];
         site.recent = [site.recent[1], time];
@@ -98,7 +98,7 @@ impl RoundTrips {
         let member = self.members.get(&slot);
         let site = self.sites.get(&members.remote_site(slot).cloned());
 
-        let expected = member.and_then(|times| times.expected).or(site.and_then(|times| times.expected));
+        let expected = member.and_then(|times| times.expected).or_else(|| site?.expected);
         let ack =
             expected.unwrap_or_default().saturating_mul(2).clamp(first_wait(config), config.probe_timeout);
 
@@ -113,7 +113,7 @@ impl RoundTrips {
 
     /// The time in which the members of another site answer.
     pub(crate) fn travel_to(&self, config: &Config, site: &Name) -> Duration {
-        self.sites.get(&Some(site.clone())).map_or(with_margin(longest(config)), Times::travel)
+        self.sites.get(&Some(site.clone())).map_or_else(|| with_margin(longest(config)), Times::travel)
     }
 }
 
