@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use crate::core::Core;
 use crate::core::local::error::RegistryError;
+use crate::core::local::handle::LocalNode;
 use crate::history::{CheckErrors, ServiceAction};
 use crate::model::node::Node;
 use crate::model::tokens::{Need, Refusal, Right, Token};
@@ -35,6 +36,11 @@ impl Access {
     /// Whether the client has one of `tokens`.
     pub(super) fn is_limited(&self) -> bool {
         self.token.borrow().is_some()
+    }
+
+    /// The node for changes of services. It checks the right again, since an ID can pass to another service meanwhile.
+    pub(super) fn local(&self) -> LocalNode {
+        self.core.local().limited_to(self.token())
     }
 
     /// The output of commands may be secret, so a token receives only what members announce.
@@ -110,7 +116,6 @@ impl Access {
         }
         self.require(Need::AnyPattern(Right::Service))?;
 
-        // The request must end here. It could otherwise change a foreign service whose registration is being stored.
         let name = self.service_name(id).ok_or_else(|| RegistryError::Unknown(id.to_owned()))?;
         Ok(self.require(Need::Name(Right::Service, &name))?)
     }

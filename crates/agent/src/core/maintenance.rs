@@ -14,6 +14,7 @@ use serfdom_client::remote::wire::{
 
 use super::Core;
 use super::local::error::{RegistryError, TagsError};
+use super::local::handle::LocalNode;
 use super::local::replies::Changed;
 use super::peers::{self, PeerError};
 use super::restart::RestartError;
@@ -40,9 +41,10 @@ impl Core {
         }
     }
 
-    /// Returns a warning if a restart undoes the change.
+    /// Returns a warning if a restart undoes the change. `local` is this node with the rights of the client.
     pub(crate) async fn drain_member(
         &self,
+        local: &LocalNode,
         member: Option<&str>,
         drain: &MemberDrain,
     ) -> Result<Option<String>> {
@@ -50,7 +52,7 @@ impl Core {
 
         match self.other_member(member) {
             Some(member) => self.pass_on(&member, name::MAINTENANCE_DRAIN, drain, DRAIN_TIMEOUT).await,
-            None => self.apply_drain(drain, &drain.reason).await,
+            None => self.apply_drain(local, drain, &drain.reason).await,
         }
     }
 
@@ -111,7 +113,7 @@ impl Core {
         validate_reason(&drain.reason)?;
 
         let sender = logged_name(sender.as_bytes());
-        let warning = self.apply_drain(drain, &with_sender(&drain.reason, &sender)).await?;
+        let warning = self.apply_drain(self.local(), drain, &with_sender(&drain.reason, &sender)).await?;
         log::info!(target: "agent", "a member has changed a drain: from={sender} drained={}", drain.drained);
         Ok(warning)
     }
@@ -146,11 +148,15 @@ impl Core {
     }
 
     /// A drain without a text keeps the current reason. `reason` applies in all other cases.
-    async fn apply_drain(&self, drain: &MemberDrain, reason: &str) -> Result<Option<String>> {
+    async fn apply_drain(
+        &self,
+        local: &LocalNode,
+        drain: &MemberDrain,
+        reason: &str,
+    ) -> Result<Option<String>> {
         let kept = if drain.reason.trim().is_empty() { self.current_reason(drain) } else { String::new() };
         let reason = if kept.is_empty() { reason } else { kept.as_str() };
 
-        let local = self.local();
         if let Some(id) = &drain.service {
             let changed = local.set_drain(id, drain.drained, reason).await;
             return changed.map_err(|error| service_error(self.name(), &error));

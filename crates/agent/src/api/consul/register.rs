@@ -102,13 +102,13 @@ async fn register_service(cx: Context, body: Bytes) -> ApiResult<()> {
         }
         definition(service)
     };
-    cx.core().local().define(with_earlier_checks).await.map(drop).map_err(registry_error)
+    cx.access().local().define(with_earlier_checks).await.map(drop).map_err(registry_error)
 }
 
 /// An unknown service is no error, so a client can repeat the request.
 async fn deregister_service(cx: Context, Path(id): Path<String>) -> ApiResult<()> {
     let removed = match cx.access().require_service_change(ServiceAction::Deregister, &id) {
-        Ok(()) => cx.core().local().deregister(&id).await,
+        Ok(()) => cx.access().local().deregister(&id).await,
         Err(error) => Err(error),
     };
 
@@ -141,7 +141,7 @@ async fn register_check(cx: Context, body: Bytes) -> ApiResult<()> {
         service.set_check(check.clone());
         definition(service)
     };
-    cx.core().local().define(with_check).await.map(drop).map_err(registry_error)
+    cx.access().local().define(with_check).await.map(drop).map_err(registry_error)
 }
 
 /// An unknown check is no error: clients remove the checks of a service after the service.
@@ -159,7 +159,7 @@ async fn deregister_check(cx: Context, Path(id): Path<String>) -> ApiResult<()> 
         definition(service)
     };
 
-    match cx.core().local().define(without_check).await {
+    match cx.access().local().define(without_check).await {
         Ok(_) | Err(RegistryError::UnknownCheck(_)) => Ok(()),
         Err(error) => Err(registry_error(error)),
     }
@@ -170,7 +170,7 @@ fn report(status: CheckStatus) -> MethodRouter {
         cx.access().require_check(&id).map_err(registry_error)?;
 
         let outcome = Outcome::new(status, cx.value("note").unwrap_or_default());
-        cx.core().local().report_check(&id, outcome).await.map_err(registry_error)
+        cx.access().local().report_check(&id, outcome).await.map_err(registry_error)
     })
 }
 
@@ -178,7 +178,7 @@ async fn update_check(cx: Context, Path(id): Path<String>, body: Bytes) -> ApiRe
     cx.access().require_check(&id).map_err(registry_error)?;
 
     let outcome = json::report(parse(&body)?).map_err(rejection)?;
-    cx.core().local().report_check(&id, outcome).await.map_err(registry_error)
+    cx.access().local().report_check(&id, outcome).await.map_err(registry_error)
 }
 
 // Maintenance
@@ -188,7 +188,7 @@ async fn set_service_maintenance(cx: Context, Path(id): Path<String>) -> ApiResu
     let reason = cx.value("reason").unwrap_or_default();
 
     cx.access().require_service_drain(&id, is_enabled).map_err(registry_error)?;
-    let changed = cx.core().local().set_drain(&id, is_enabled, reason).await;
+    let changed = cx.access().local().set_drain(&id, is_enabled, reason).await;
     changed.map(drop).map_err(registry_error)
 }
 

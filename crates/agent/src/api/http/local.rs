@@ -68,7 +68,7 @@ async fn register_service(
     let settings = with_id(parse(&body)?, id)?;
     cx.access().require_registration(settings.effective_id(), &settings.name).map_err(forbidden)?;
 
-    let registered = cx.core().local().register(settings).await.map_err(registry_error)?;
+    let registered = cx.access().local().register(settings).await.map_err(registry_error)?;
     Ok(Json(Registration { id: registered.id, warning: registered.warning }))
 }
 
@@ -93,7 +93,7 @@ async fn deregister_service(
     _: Query<NoParameters>,
 ) -> ApiResult<Json<Registration>> {
     cx.access().require_service_change(ServiceAction::Deregister, &id).map_err(registry_error)?;
-    let warning = cx.core().local().deregister(&id).await.map_err(registry_error)?;
+    let warning = cx.access().local().deregister(&id).await.map_err(registry_error)?;
     Ok(Json(Registration { id, warning }))
 }
 
@@ -139,7 +139,7 @@ async fn fail_check(
 
 async fn report(cx: &Context, id: String, check: Option<String>, result: Result<(), String>) -> ApiResult {
     cx.access().require_service(&id).map_err(registry_error)?;
-    cx.core().local().report(&id, check.as_deref(), result).await.map_err(registry_error)?;
+    cx.access().local().report(&id, check.as_deref(), result).await.map_err(registry_error)?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -181,7 +181,7 @@ async fn undrain_service(
 
 async fn set_service_drained(cx: &Context, id: String, drained: bool) -> ApiResult<Json<Drain>> {
     cx.access().require_service_drain(&id, drained).map_err(registry_error)?;
-    let warning = cx.core().local().set_drained(&id, drained).await.map_err(registry_error)?;
+    let warning = cx.access().local().set_drained(&id, drained).await.map_err(registry_error)?;
     Ok(Json(Drain { drained, warning }))
 }
 

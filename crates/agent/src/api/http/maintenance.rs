@@ -72,7 +72,9 @@ const BODY_REMEDY: &str = "give 'service' and 'reason' in the URL";
 
 async fn apply(cx: &Context, member: &str, drain: MemberDrain) -> ApiResult<Json<Drain>> {
     cx.access().require_drain(Some(member), &drain).map_err(registry_error)?;
-    let warning = cx.core().drain_member(Some(member), &drain).await.map_err(api_error)?;
+
+    let local = cx.access().local();
+    let warning = cx.core().drain_member(&local, Some(member), &drain).await.map_err(api_error)?;
     Ok(Json(Drain { drained: drain.drained, warning }))
 }
 

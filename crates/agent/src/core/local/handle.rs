@@ -28,6 +28,7 @@ use crate::model::health::{DRAINED, DRAINED_TAG};
 use crate::model::service::Service;
 use crate::model::service::announcement::Announcement;
 use crate::model::service::placement::Layout;
+use crate::model::tokens::Token;
 
 /// Longest wait of a handover for the earlier changes. A disk that hangs must not prevent a restart.
 const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -44,6 +45,8 @@ pub(crate) struct LocalNode {
     serf: Serf,
     /// It is closed when the task has ended.
     has_stopped_checks: watch::Receiver<bool>,
+    /// Limits the changes of existing services. `None` has all rights.
+    token: Option<Arc<Token>>,
 }
 
 /// The result of [`LocalNode::register`].
@@ -61,7 +64,12 @@ impl LocalNode {
         serf: Serf,
         has_stopped_checks: watch::Receiver<bool>,
     ) -> Self {
-        Self { shared, files, serf, has_stopped_checks }
+        Self { shared, files, serf, has_stopped_checks, token: None }
+    }
+
+    /// A clone that changes an existing service only if the token has the right for its name at the time of the change.
+    pub(crate) fn limited_to(&self, token: Option<Arc<Token>>) -> Self {
+        Self { token, ..self.clone() }
     }
 
     // Reading
@@ -121,12 +129,18 @@ impl LocalNode {
         &self,
         define: impl Fn(&Services) -> Result<Definition, RegistryError> + Send + 'static,
     ) -> Result<Option<String>, RegistryError> {
-        self.request_services(|local, now| local.register(Box::new(define), now)).await
+        let token = self.token.clone();
+        let checked = move |services: &Services| -> Result<Definition, RegistryError> {
+            let definition = define(services)?;
+            services.check_right(token.as_deref(), definition.id())?;
+            Ok(definition)
+        };
+        self.request_services(|local, now| Ok(local.register(Box::new(checked), now))).await
     }
 
     /// Removes a registered service. A full disk does not prevent that, but causes a warning.
     pub(crate) async fn deregister(&self, id: &str) -> Result<Option<String>, RegistryError> {
-        self.request_services(|local, now| local.deregister(id, now)).await
+        self.request_services(|local, now| Ok(local.deregister(id, self.token.clone(), now))).await
     }
 
     /// Records the report of an application for its `ttl` check with this name, or for all. The error is its note.
@@ -137,13 +151,23 @@ impl LocalNode {
         result: Result<(), String>,
     ) -> Result<(), RegistryError> {
         let report = Report::OfService { id, check, result };
-        self.request_services(|local, now| local.report(report, now)).await.map(drop)
+        let reported = self.request_services(|local, now| {
+            local.services().check_right(self.token.as_deref(), id)?;
+            Ok(local.report(report, now))
+        });
+        reported.await.map(drop)
     }
 
     /// Records the report of an application for the `ttl` check that has this one of [`Definition::check_ids`].
     pub(crate) async fn report_check(&self, id: &str, outcome: Outcome) -> Result<(), RegistryError> {
         let report = Report::OfCheck { id, outcome };
-        self.request_services(|local, now| local.report(report, now)).await.map(drop)
+        let reported = self.request_services(|local, now| {
+            if let Ok((service, _)) = local.services().find_check(id) {
+                local.services().check_right(self.token.as_deref(), &service)?;
+            }
+            Ok(local.report(report, now))
+        });
+        reported.await.map(drop)
     }
 
     /// Drains one service, or ends its drain. Returns a warning if a restart undoes that, as on a full disk.
@@ -162,7 +186,11 @@ impl LocalNode {
         is_drained: bool,
         reason: &str,
     ) -> Result<Option<String>, RegistryError> {
-        self.request_services(|local, now| local.set_drain(id, is_drained, reason, now)).await
+        let changed = self.request_services(|local, now| {
+            local.services().check_right(self.token.as_deref(), id)?;
+            Ok(local.set_drain(id, is_drained, reason, now))
+        });
+        changed.await
     }
 
     // The agent
@@ -244,9 +272,9 @@ impl LocalNode {
 
     async fn request_services(
         &self,
-        change: impl FnOnce(&mut Local, Instant) -> oneshot::Receiver<ServiceResult>,
+        change: impl FnOnce(&mut Local, Instant) -> Result<oneshot::Receiver<ServiceResult>, RegistryError>,
     ) -> ServiceResult {
-        let reply = self.request(change);
+        let reply = self.request(change)?;
         self.receive(reply).await.unwrap_or(Err(RegistryError::ShuttingDown))
     }
 

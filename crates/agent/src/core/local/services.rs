@@ -25,6 +25,7 @@ use crate::checks::state::log_result;
 use crate::config::service::admission::AdmissionError;
 use crate::config::service::{Definition, Written};
 use crate::model::service::{CheckResult, CheckStatus, Service};
+use crate::model::tokens::{Need, Refusal, Right, Token};
 use crate::support::text::logged_name;
 use crate::telemetry::Telemetry;
 
@@ -72,6 +73,12 @@ impl Services {
         } else {
             Err(RegistryError::Configured(id.to_owned()))
         }
+    }
+
+    /// Checks that a token has the right for the service with this ID. A free ID needs no right, and `None` has all.
+    pub(super) fn check_right(&self, token: Option<&Token>, id: &str) -> Result<(), Refusal> {
+        let (Some(token), Some(entry)) = (token, self.entries.get(id)) else { return Ok(()) };
+        token.check(Need::Name(Right::Service, entry.definition.service.name.as_str()))
     }
 
     fn entry(&self, id: &str) -> Result<&Entry, RegistryError> {

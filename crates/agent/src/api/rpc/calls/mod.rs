@@ -15,9 +15,11 @@ use self::call::AgentCall;
 use self::error::Outcome;
 use crate::api::call::encode;
 use crate::core::Core;
+use crate::core::local::handle::LocalNode;
 use crate::history::CheckErrors;
 
-pub(super) async fn execute(core: &Core, call: AgentCall, errors: CheckErrors) -> Outcome {
+/// `local` is this node with the rights of the client.
+pub(super) async fn execute(core: &Core, local: &LocalNode, call: AgentCall, errors: CheckErrors) -> Outcome {
     match call {
         AgentCall::MemberHealth(name) => health::of_member(core, name, errors).await,
         AgentCall::Problems => health::problems(core, errors).await,
@@ -31,7 +33,7 @@ pub(super) async fn execute(core: &Core, call: AgentCall, errors: CheckErrors) -
             Ok(encode(&core.restart_member(call.member.as_deref(), &call.body).await))
         }
         AgentCall::DrainMember(call) => {
-            Ok(encode(&core.drain_member(call.member.as_deref(), &call.body).await))
+            Ok(encode(&core.drain_member(local, call.member.as_deref(), &call.body).await))
         }
         AgentCall::MemberVersions => Ok(encode(&core.member_versions())),
 
@@ -43,10 +45,10 @@ pub(super) async fn execute(core: &Core, call: AgentCall, errors: CheckErrors) -
         AgentCall::Announcements => services::announcements(core).await,
         AgentCall::Locality => Ok(encode(&*core.catalog().locality())),
 
-        AgentCall::Register(settings) => services::register(core, settings).await,
-        AgentCall::Deregister(id) => services::deregister(core, id).await,
-        AgentCall::Report(report) => services::report(core, report).await,
-        AgentCall::Drain(drain) => services::drain(core, drain).await,
+        AgentCall::Register(settings) => services::register(local, settings).await,
+        AgentCall::Deregister(id) => services::deregister(local, id).await,
+        AgentCall::Report(report) => services::report(local, report).await,
+        AgentCall::Drain(drain) => services::drain(local, drain).await,
 
         AgentCall::GetValue(request) => values::get(core, &request.key).await,
         AgentCall::WriteValues(request) => Ok(encode(&values::write_all(core, request).await)),

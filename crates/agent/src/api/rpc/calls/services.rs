@@ -9,6 +9,7 @@ use tokio::task::spawn_blocking;
 use super::error::{CallFailure, Outcome};
 use crate::api::call::encode;
 use crate::core::Core;
+use crate::core::local::handle::LocalNode;
 use crate::model::catalog::Catalog;
 use crate::model::document::instance_document;
 use crate::model::selection::{
@@ -64,23 +65,23 @@ pub(super) async fn announcements(core: &Core) -> Outcome {
     Ok(spawn_blocking(move || encode(&list_announcements(&catalog))).await?)
 }
 
-pub(super) async fn register(core: &Core, settings: ServiceSettings) -> Outcome {
-    let registered = core.local().register(settings).await?;
+pub(super) async fn register(local: &LocalNode, settings: ServiceSettings) -> Outcome {
+    let registered = local.register(settings).await?;
     Ok(applied(registered.id, registered.warning))
 }
 
-pub(super) async fn deregister(core: &Core, id: String) -> Outcome {
-    let warning = core.local().deregister(&id).await?;
+pub(super) async fn deregister(local: &LocalNode, id: String) -> Outcome {
+    let warning = local.deregister(&id).await?;
     Ok(applied(id, warning))
 }
 
-pub(super) async fn report(core: &Core, Report { id, check, result }: Report) -> Outcome {
-    core.local().report(&id, check.as_deref(), result).await?;
+pub(super) async fn report(local: &LocalNode, Report { id, check, result }: Report) -> Outcome {
+    local.report(&id, check.as_deref(), result).await?;
     Ok(encode(&()))
 }
 
-pub(super) async fn drain(core: &Core, Drain { id, drained }: Drain) -> Outcome {
-    let warning = core.local().set_drained(&id, drained).await?;
+pub(super) async fn drain(local: &LocalNode, Drain { id, drained }: Drain) -> Outcome {
+    let warning = local.set_drained(&id, drained).await?;
     Ok(applied(id, warning))
 }
 

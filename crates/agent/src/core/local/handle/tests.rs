@@ -92,3 +92,35 @@ async fn first_member_state_after_a_handover_is_that_of_the_last_agent() {
     let _task = starting.attach(&new).await;
     assert!(new.member_states().local() == wanted);
 }
+
+#[tokio::test]
+async fn token_cannot_change_a_foreign_service_that_was_being_stored() {
+    let directory = Directory::new();
+    let config = config(&json!({"bind": "127.0.0.1:0", "data_dir": directory.path()}));
+    let (task, _serf) = running(&config).await;
+
+    let token = json!({"name": "ci", "sha256": "", "service": ["web"]});
+    let token: Token = serde_json::from_value(token).expect("known keys");
+    let limited = task.node().limited_to(Some(Arc::new(token)));
+    let mut replacement = settings("web", 80, json!([]));
+    replacement.id = "db".into();
+
+    // All three are in the queue before the task writes the first.
+    let (stored, replaced, removed) = tokio::join!(
+        task.node().register(settings("db", 5432, json!([{"ttl": "1h"}]))),
+        limited.register(replacement),
+        limited.deregister("db"),
+    );
+    stored.expect("valid");
+
+    for result in [
+        replaced.map(drop),
+        removed.map(drop),
+        limited.set_drained("db", true).await.map(drop),
+        limited.report("db", None, Ok(())).await,
+        limited.report_check("service:db", Ok(()).into()).await,
+    ] {
+        assert!(matches!(result, Err(RegistryError::Refused(_))), "{result:?}");
+    }
+    assert_eq!(task.node().service("db").expect("registered").port, 5432);
+}

@@ -1,6 +1,7 @@
 //! The changes that clients make to the services.
 
 use std::mem;
+use std::sync::Arc;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -13,6 +14,7 @@ use crate::core::local::error::RegistryError;
 use crate::core::local::replies::{Client, Reply, ServiceResult, Volatile};
 use crate::core::local::services::{Report, Services};
 use crate::core::local::stored::StoredService;
+use crate::model::tokens::Token;
 
 /// The reason why a change does not survive a restart, for an agent without a data directory.
 const NO_DATA_DIR: &str = "set data_dir to keep it";
@@ -26,7 +28,8 @@ pub(super) type Define = Box<dyn Fn(&Services) -> Result<Definition, RegistryErr
 /// A change that must keep its order with registrations.
 pub(super) enum ServiceChange {
     Register(Define),
-    Deregister(String),
+    /// The ID, and the token that needs the right for the service.
+    Deregister(String, Option<Arc<Token>>),
 }
 
 /// The registrations that the running write of the file has.
@@ -69,9 +72,10 @@ impl Local {
     pub(in crate::core::local) fn deregister(
         &mut self,
         id: &str,
+        token: Option<Arc<Token>>,
         now: Instant,
     ) -> oneshot::Receiver<ServiceResult> {
-        self.enqueue(ServiceChange::Deregister(id.to_owned()), now)
+        self.enqueue(ServiceChange::Deregister(id.to_owned(), token), now)
     }
 
     /// Records the report of an application. Its reply does not wait for the disk.
@@ -129,8 +133,8 @@ impl Local {
     pub(super) fn end_service_changes(&mut self, now: Instant) {
         while let Some((change, client)) = self.service_changes.pop() {
             match change {
-                ServiceChange::Deregister(id) if !self.storing_services.has(&id) => {
-                    self.remove_service(&id, client, now)
+                ServiceChange::Deregister(id, token) if !self.storing_services.has(&id) => {
+                    self.remove_service(&id, token.as_deref(), client, now)
                 }
                 _ => _ = client.send(Err(RegistryError::ShuttingDown)),
             }
@@ -186,7 +190,9 @@ impl Local {
                         }
                     }
                 }
-                ServiceChange::Deregister(id) if count == 0 => self.remove_service(id, client, now),
+                ServiceChange::Deregister(id, token) if count == 0 => {
+                    self.remove_service(id, token.as_deref(), client, now)
+                }
                 _ => {
                     self.service_changes.put_back(change, client);
                     break;
@@ -251,7 +257,16 @@ impl Local {
         self.reply_after(reply, &[Target::MemberState], now);
     }
 
-    fn remove_service(&mut self, id: &str, client: oneshot::Sender<ServiceResult>, now: Instant) {
+    fn remove_service(
+        &mut self,
+        id: &str,
+        token: Option<&Token>,
+        client: oneshot::Sender<ServiceResult>,
+        now: Instant,
+    ) {
+        if let Err(refusal) = self.services.check_right(token, id) {
+            return drop(client.send(Err(refusal.into())));
+        }
         if let Err(error) = self.services.deregister(id) {
             return drop(client.send(Err(error)));
         }

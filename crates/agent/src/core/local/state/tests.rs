@@ -206,7 +206,7 @@ fn deregistration_on_a_full_disk_warns_and_is_stored_later() {
     bench.register("web");
     bench.settle();
 
-    let client = bench.local.deregister("web", bench.now);
+    let client = bench.local.deregister("web", None, bench.now);
     bench.fail(ServicesFile);
     bench.settle();
     let warning = format!("the service may return after a restart of the agent: {FULL}");
@@ -245,7 +245,7 @@ fn changes_of_disconnected_clients_are_completed_in_their_order() {
     let mut bench = Bench::new(&[ServicesFile, TagsFile]);
     drop(bench.register("web"));
     drop(bench.register("db"));
-    drop(bench.local.deregister("web", bench.now));
+    drop(bench.local.deregister("web", None, bench.now));
     drop(bench.set_tag("a", "1"));
     drop(bench.set_tag("b", "2"));
 
@@ -430,9 +430,9 @@ fn stop_stores_a_deregistration_that_waits() {
     bench.register("web");
     bench.register("db");
     bench.settle();
-    bench.local.deregister("web", bench.now);
+    bench.local.deregister("web", None, bench.now);
     assert!(bench.running().contains(&ServicesFile));
-    let waiting = bench.local.deregister("db", bench.now);
+    let waiting = bench.local.deregister("db", None, bench.now);
 
     bench.local.stop(bench.now);
     bench.settle();
@@ -457,7 +457,7 @@ fn change_that_a_full_disk_has_delayed_is_written_when_the_disk_recovers() {
     bench.register("web");
     bench.register("db");
     bench.settle();
-    bench.local.deregister("db", bench.now);
+    bench.local.deregister("db", None, bench.now);
     bench.fail(ServicesFile);
     bench.now += DELAY;
     assert!(bench.running().contains(&ServicesFile));
