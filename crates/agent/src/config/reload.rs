@@ -15,7 +15,7 @@ use super::service::Definition;
 use crate::checks::Check;
 use crate::model::handlers::EventHandlers;
 use crate::model::locality::Locality;
-use crate::model::tokens::Token;
+use crate::model::tokens::{Token, hash};
 use crate::templates::Template;
 
 /// What a running agent does with a new configuration.
@@ -78,6 +78,8 @@ pub(crate) fn plan(started: &Config, loaded: Loaded) -> Result<Plan, Diagnostic>
     }
 
     let config = loaded.config;
+    check_tokens(&config.tokens, &started.settings.rpc_auth)?;
+
     let signals = SignalSettings::of(&config);
     let has_tags_file = !started.settings.tags_file.is_empty() || !config.settings.tags_file.is_empty();
     Ok(Plan {
@@ -96,6 +98,21 @@ pub(crate) fn plan(started: &Config, loaded: Loaded) -> Result<Plan, Diagnostic>
         restart_for,
         next_start_errors,
     })
+}
+
+/// Checks the tokens against the `rpc_auth` of the running agent, which a reload does not change.
+fn check_tokens(tokens: &[Token], rpc_auth: &str) -> Result<(), Diagnostic> {
+    let running = hash(rpc_auth.as_bytes());
+    let problem = if rpc_auth.is_empty() && !tokens.is_empty() {
+        "the running agent has no 'rpc_auth', so clients need no token".to_owned()
+    } else if let Some(token) = tokens.iter().find(|token| token.has_hash(&running)) {
+        format!("the secret of '{}' is the running agent's 'rpc_auth', which has all rights", token.name)
+    } else {
+        return Ok(());
+    };
+
+    let text = format!("Invalid tokens: {problem}; restart the agent to apply the new 'rpc_auth'");
+    Err(Diagnostic::new(Kind::Value, None, "tokens", text, ""))
 }
 
 /// The error for a plan that is valid, but leaves no room for the services that the running agent would have.
@@ -291,6 +308,20 @@ mod tests {
         ] {
             assert_eq!(reload(&before, &after).expect_err(key).key, key);
         }
+    }
+
+    #[test]
+    fn tokens_that_depend_on_a_new_rpc_auth_need_a_restart() {
+        let token = json!({"name": "a", "sha256": crate::model::tokens::hash(b"old")});
+        let after = json!({"rpc_auth": "new", "tokens": [token]});
+
+        for before in [json!({}), json!({"rpc_auth": "old"})] {
+            let error = reload(&before, &after).expect_err("rejected");
+            assert!(error.key == "tokens" && error.text.contains("restart the agent"), "{error}");
+        }
+
+        let plan = reload(&json!({"rpc_auth": "other"}), &after).expect("accepted");
+        assert_eq!(plan.restart_for, ["rpc_auth"]);
     }
 
     #[test]
