@@ -44,11 +44,21 @@ fn validate_type(row: &Row, value: &Value) -> Result<bool, ValueError> {
             let entries: Vec<_> = entries_of(text).into_iter().map(shown).collect();
             entries.join(",").into()
         }
+        _ if row.value_type == ValueType::Tokens => without_texts(value),
         _ => value.clone(),
     };
 
     let is_meant_as_zero = row.zero_is_value && value != "";
     Ok(!is_empty(row.value_type, without_secrets)? || is_meant_as_zero)
+}
+
+/// Replaces a text, also in a list. A text in place of a token is probably its secret.
+fn without_texts(value: &Value) -> Value {
+    match value {
+        Value::String(_) => "(not shown)".into(),
+        Value::Array(items) => items.iter().map(without_texts).collect(),
+        _ => value.clone(),
+    }
 }
 
 fn validate_in_library(key: &str, value: &Value) -> Result<bool, ValueError> {
@@ -90,6 +100,14 @@ mod tests {
             ("event_handler_patience", json!(""), false),
         ] {
             assert_eq!(validate(key, &value).ok(), Some(is_set), "{key}: {value}");
+        }
+    }
+
+    #[test]
+    fn error_omits_a_secret_in_place_of_a_token() {
+        for value in [json!("serf_SECRET"), json!(["serf_SECRET"])] {
+            let error = validate("tokens", &value).expect_err("rejected").to_string();
+            assert!(!error.contains("SECRET"), "{error}");
         }
     }
 
