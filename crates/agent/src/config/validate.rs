@@ -5,6 +5,7 @@ use serfdom::InvalidValue;
 use serfdom::duration::DurationError;
 use serfdom::settings_table::{Owner, Row, ValueType};
 
+use super::certificate::{CERT_FILE, KEY_FILE};
 use super::keys;
 use super::value_type::is_empty;
 use crate::seeds::{entries_of, shown};
@@ -22,6 +23,9 @@ pub(super) enum ValueError {
     /// An object in the value has this key twice.
     #[error("{0:?} in another case is the same key; remove one of them")]
     SameKey(String),
+    /// It omits the value, which may be a private key.
+    #[error("the value is PEM text, not a path; save it in a file, and set the path of that file")]
+    PemText,
 }
 
 /// Validates a value. Returns whether it sets the key: an empty text, and most zeros, leave the default.
@@ -38,6 +42,11 @@ pub(super) fn accepts(key: &str, value: &Value) -> bool {
 }
 
 fn validate_type(row: &Row, value: &Value) -> Result<bool, ValueError> {
+    let is_pem = value.as_str().is_some_and(|text| text.contains("-----BEGIN"));
+    if is_pem && [CERT_FILE, KEY_FILE].contains(&row.key) {
+        return Err(ValueError::PemText);
+    }
+
     let without_secrets = match value {
         // A text in place of a join list is an error that repeats the text.
         Value::String(text) if row.value_type == ValueType::Addresses => {
@@ -108,6 +117,15 @@ mod tests {
         for value in [json!("serf_SECRET"), json!(["serf_SECRET"])] {
             let error = validate("tokens", &value).expect_err("rejected").to_string();
             assert!(!error.contains("SECRET"), "{error}");
+        }
+    }
+
+    #[test]
+    fn pem_text_in_place_of_a_path_is_rejected_and_omitted() {
+        for key in ["tls_cert_file", "tls_key_file"] {
+            let pem = json!("-----BEGIN PRIVATE KEY-----\nSECRET\n-----END PRIVATE KEY-----");
+            let error = validate(key, &pem).expect_err("rejected").to_string();
+            assert!(error.contains("not a path") && !error.contains("SECRET"), "{error}");
         }
     }
 

@@ -20,7 +20,9 @@ pub(super) fn server_config(collector: &mut Collector) -> Option<Arc<ServerConfi
     if cert_file.is_empty() || key_file.is_empty() {
         let (set, missing) = if key_file.is_empty() { (CERT_FILE, KEY_FILE) } else { (KEY_FILE, CERT_FILE) };
         let remedy = "set both; they may name the same file";
-        collector.reject(set, format!("TLS also needs '{missing}'"), remedy);
+        if collector.is_complete() {
+            collector.reject(set, format!("TLS also needs '{missing}'"), remedy);
+        }
         return None;
     }
 
