@@ -109,6 +109,12 @@ impl Access {
         Ok(())
     }
 
+    /// For a check that a client adds to the service with the ID `service`.
+    pub(super) fn require_check_id(&self, service: &str, id: &str) -> Result<(), Refusal> {
+        let Some(token) = self.token() else { return Ok(()) };
+        token.check_id_of_check(service, id).inspect_err(|refusal| self.core.tokens().refusals.log(refusal))
+    }
+
     /// For a request that names a service of this node by its ID, such as the report of a check.
     pub(super) fn require_service(&self, id: &str) -> Result<(), RegistryError> {
         if !self.is_limited() {

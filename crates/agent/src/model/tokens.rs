@@ -127,6 +127,22 @@ impl Token {
         Err(Refusal { token: self.name.clone(), missing })
     }
 
+    /// Refuses the default ID of a check of another service, which would block the registration of that service.
+    pub(crate) fn check_id_of_check(&self, service: &str, id: &str) -> Result<(), Refusal> {
+        let Some(rest) = id.strip_prefix("service:") else { return Ok(()) };
+        let is_numbered = rest
+            .rsplit_once(':')
+            .is_some_and(|(owner, number)| owner == service && number.parse::<usize>().is_ok());
+        if rest == service || is_numbered {
+            return Ok(());
+        }
+
+        let id = logged_name(id.as_bytes());
+        let missing =
+            format!("the right for the check ID '{id}' of another service; omit the prefix 'service:'");
+        Err(Refusal { token: self.name.clone(), missing })
+    }
+
     fn allows(&self, need: Need<'_>) -> bool {
         match need {
             Need::AnyToken => true,

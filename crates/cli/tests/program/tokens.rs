@@ -237,6 +237,28 @@ fn consul_routes_admit_only_their_rights() {
 }
 
 #[test]
+fn token_cannot_take_the_check_id_of_another_service() {
+    let tokens = [token("service", &["-service=web"])];
+    let (_agent, address) = InProcess::with_consul("a", settings(&tokens));
+
+    for (id, allowed) in [
+        ("service:web", SERVICE),
+        ("service:web:2", SERVICE),
+        ("service:cache", NONE),
+        ("service:cache:1", NONE),
+        ("service:web-2", NONE),
+    ] {
+        let service = json!({"Name": "web", "Check": {"CheckID": id, "TTL": "1h"}}).to_string();
+        let check = json!({"ID": id, "Name": "up", "ServiceID": "web", "TTL": "1h"}).to_string();
+        let routes = [
+            ("PUT /v1/agent/service/register", service.as_str(), allowed),
+            ("PUT /v1/agent/check/register", check.as_str(), allowed),
+        ];
+        assert_routes(&address, &tokens, &routes);
+    }
+}
+
+#[test]
 fn commands_and_calls_admit_only_their_rights() {
     let tokens = tokens();
     let agent = InProcess::start("a", settings(&tokens));

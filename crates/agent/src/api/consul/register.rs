@@ -93,6 +93,9 @@ fn local_node(cx: &Context) -> ApiResult<Node> {
 async fn register_service(cx: Context, body: Bytes) -> ApiResult<()> {
     let replaces = cx.flag("replace-existing-checks")?;
     let service = json::service(parse(&body)?, &mut Vec::new()).map_err(rejection)?;
+    for check in &service.checks {
+        cx.access().require_check_id(&service.id, &check.id).map_err(forbidden)?;
+    }
     cx.access().require_registration(&service.id, &service.name).map_err(forbidden)?;
 
     let with_earlier_checks = move |services: &Services| {
@@ -134,6 +137,7 @@ fn definition(service: ConsulService) -> Result<Definition, RegistryError> {
 
 async fn register_check(cx: Context, body: Bytes) -> ApiResult<()> {
     let (service, check) = json::check_of_service(parse(&body)?).map_err(rejection)?;
+    cx.access().require_check_id(&service, &check.id).map_err(forbidden)?;
     cx.access().require_service_change(ServiceAction::Register, &service).map_err(registry_error)?;
 
     let with_check = move |services: &Services| {
