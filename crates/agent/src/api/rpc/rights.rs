@@ -78,7 +78,8 @@ fn need_of_query_call(call: &QueryCall) -> Need<'_> {
     match call {
         QueryCall::Availability(_) => Need::AnyToken,
         QueryCall::Watch(watch) => Need::Name(Right::Query, &watch.body.name),
-        // Only the client that has opened a watch has its ID.
+        // `Progress` needs the ID of a watch, which only its client has. Members on 0.1.0 issue guessable IDs.
+        // A deploy needs `Test`, so any right for queries can run the checks of any member.
         QueryCall::Progress(_) | QueryCall::Test(_) => Need::AnyPattern(Right::Query),
     }
 }
