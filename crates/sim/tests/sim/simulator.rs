@@ -302,7 +302,12 @@ fn scenarios_that_once_broke_a_rule_of_values_break_none() {
 /// The search over random scenarios found these. Unit tests cover the causes.
 #[test]
 fn scenarios_that_once_failed_break_no_rule() {
-    for (seed, kept) in [(19, &[18, 19, 20, 23, 25][..]), (49, &[3]), (70, &[1, 12, 13])] {
+    for (seed, kept) in [
+        (19, &[18, 19, 20, 23, 25][..]),
+        (49, &[3]),
+        (70, &[1, 12, 13]),
+        (23_001_521, &[0, 1, 2, 4, 5, 6, 7, 8, 9, 10, 12, 13, 14]),
+    ] {
         let scenario = Scenario::draw(seed, 9).keeping(kept);
         assert_eq!(run_scenario(&scenario, None).err(), None, "seed {seed}");
     }

@@ -103,7 +103,7 @@ impl Copies {
         Some(waiting)
     }
 
-    /// Records the version that a member has stored.
+    /// Records the version that a member has stored. `is_storing` is true for the keys of writes that wait for the disk.
     pub(super) fn record_copy(
         &mut self,
         cx: &mut Context,
@@ -111,6 +111,7 @@ impl Copies {
         id: u64,
         holder: Name,
         version: Copied,
+        is_storing: impl Fn(&Name) -> bool,
     ) {
         let Some(waiting) = self.waiting.get_mut(&id) else { return };
         let latest = &self.keys[&waiting.key].latest;
@@ -122,7 +123,9 @@ impl Copies {
             .is_some_and(|current| current.stamp != latest.stamp && current.stamp != version.stamp);
         if version.stamp > latest.stamp && is_earlier && !is_replaced {
             // A stamp above an implausible one would be refused by all members.
-            if waiting.repetitions < REPETITIONS_MAX && is_plausible(cx.now(), version.stamp) {
+            let is_possible = waiting.repetitions < REPETITIONS_MAX && is_plausible(cx.now(), version.stamp);
+            // The repetition would lack the value of a write on its way to the disk. The next attempt has it.
+            if is_possible && !is_storing(&waiting.key) {
                 let latest = latest.clone();
                 self.repeat(cx, id, latest, version.stamp);
             }

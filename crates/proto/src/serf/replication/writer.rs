@@ -71,6 +71,11 @@ impl Writer {
         self.waiting.is_empty() && self.storing.as_ref().is_none_or(|batch| batch.writes.is_empty())
     }
 
+    /// Whether the driver is storing a write of this node to a shared value.
+    pub(super) fn is_storing_value(&self, key: &Name) -> bool {
+        self.storing.as_ref().is_some_and(|batch| batch.values.contains_key(key))
+    }
+
     /// Whether the disk may lack entries of peers.
     pub(super) fn is_storing(&self) -> bool {
         self.storage.as_ref().is_some_and(|storage| storage.lacking().next().is_some())

@@ -83,6 +83,7 @@ impl Replica {
                     header.id,
                     header.from.into(),
                     version,
+                    |key| self.writer.is_storing_value(key),
                 );
             }
             (other, _) => return Err(Malformed::UnknownSerfKind(other as u8)),
