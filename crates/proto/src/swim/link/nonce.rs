@@ -8,13 +8,15 @@ use crate::swim::rng::Rng;
 pub(super) struct NonceSource {
     prefix: u64,
     count: u32,
-    /// The nonces until the counter starts anew.
+    /// The nonces until the counter repeats.
     remaining: u32,
 }
 
 impl NonceSource {
     pub(super) fn new(rng: &mut Rng) -> Self {
-        Self { prefix: rng.next_u64(), count: 0, remaining: 0 }
+        // The driver replaces the prefix with entropy, so the counter is independent of the prefixes in use.
+        let prefix = rng.next_u64();
+        Self { prefix, count: prefix as u32, remaining: u32::MAX }
     }
 
     pub(super) fn add_entropy(&mut self, random: [u8; 8]) {
@@ -22,11 +24,6 @@ impl NonceSource {
     }
 
     pub(super) fn next(&mut self, rng: &mut Rng) -> [u8; 12] {
-        if self.remaining == 0 {
-            self.count = rng.next_u32();
-            self.remaining = u32::MAX;
-        }
-
         let mut nonce = [0; 12];
         nonce[..8].copy_from_slice(&self.prefix.to_be_bytes());
         nonce[8..].copy_from_slice(&self.count.to_be_bytes());
@@ -35,6 +32,7 @@ impl NonceSource {
         self.remaining -= 1;
         if self.remaining == 0 {
             self.prefix = rng.next_u64();
+            self.remaining = u32::MAX;
         }
         nonce
     }
