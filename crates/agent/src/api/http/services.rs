@@ -38,6 +38,7 @@ pub(super) struct ServiceFilter {
     tag: Vec<String>,
     /// Only the local instances of each service. The value may be left out.
     #[serde(deserialize_with = "switch")]
+    #[param(value_type = Option<String>, pattern = "^(true|false)?$")]
     local: bool,
 }
 
@@ -63,6 +64,7 @@ pub(super) struct InstanceFilter {
     available: Option<bool>,
     /// Only the local instances of each service. The value may be left out.
     #[serde(deserialize_with = "switch")]
+    #[param(value_type = Option<String>, pattern = "^(true|false)?$")]
     local: bool,
 }
 
@@ -101,6 +103,7 @@ pub(super) struct ChangeFilter {
     tag: Vec<String>,
     /// Only the local instances of each service. The value may be left out.
     #[serde(deserialize_with = "switch")]
+    #[param(value_type = Option<String>, pattern = "^(true|false)?$")]
     local: bool,
 }
 

@@ -42,6 +42,7 @@ pub(in crate::api::http) struct PrometheusQuery {
     tag: Vec<String>,
     /// Only the local instances of each service. It needs `service` or `tag`. The value may be left out.
     #[serde(deserialize_with = "switch")]
+    #[param(value_type = Option<String>, pattern = "^(true|false)?$")]
     local: bool,
 }
 
