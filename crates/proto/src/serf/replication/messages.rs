@@ -151,6 +151,14 @@ impl<'a> WireEntry<'a> {
         }
     }
 
+    /// Whether this is the stored entry, or an older one. Gossip repeats each entry, so this needs no memory.
+    pub(super) fn is_repetition(&self, stored: &Entry) -> bool {
+        let content = (self.flags, self.is_deleted, self.value);
+        self.stamp < stored.stamp
+            || (self.stamp == stored.stamp
+                && content == (stored.flags, stored.value.is_none(), stored.bytes()))
+    }
+
     /// The entry shares the name of its writer with the member list.
     pub(super) fn to_entry(self, table: &Table) -> Entry {
         let value = if self.is_deleted { None } else { Some(self.value.into()) };

@@ -77,17 +77,20 @@ impl Sets {
         MemberState::of(self.store(set).get(key).and_then(|entry| entry.value.as_ref()))
     }
 
-    /// Merges an entry of a peer.
-    pub(super) fn merge(&mut self, cx: &mut Context, table: &Table, set: Set, entry: Entry) -> Merged {
-        if !self.store(set).is_news(&entry) {
-            cx.stats.state_outdated += 1;
-            return Merged::Known;
-        }
+    /// Merges an entry of a peer, which supersedes the `stored` one of its key.
+    pub(super) fn merge(
+        &mut self,
+        cx: &mut Context,
+        table: &Table,
+        set: Set,
+        entry: Entry,
+        stored: Option<&Entry>,
+    ) -> Merged {
         let owner = owner_of(set, entry.key.as_bytes()).map(|(owner, _)| Name::from(owner));
         if owner.as_ref().is_some_and(|owner| !is_owner(table, set, owner)) {
             return Merged::UnknownOwner;
         }
-        if let Some(defect) = self.find_defect(cx, set, &entry) {
+        if let Some(defect) = self.find_defect(cx, set, &entry, stored) {
             refuse(cx, format_args!("entry '{}' refused: {defect}", LoggedName(entry.key.as_bytes())));
             return Merged::Refused;
         }
@@ -100,7 +103,13 @@ impl Sets {
         Merged::New
     }
 
-    fn find_defect(&self, cx: &Context, set: Set, entry: &Entry) -> Option<&'static str> {
+    fn find_defect(
+        &self,
+        cx: &Context,
+        set: Set,
+        entry: &Entry,
+        stored: Option<&Entry>,
+    ) -> Option<&'static str> {
         if !is_plausible(cx.now(), entry.stamp) {
             return Some("no clock gives its stamp");
         }
@@ -108,9 +117,7 @@ impl Sets {
             return Some("its key or its value is invalid or too long");
         }
 
-        let store = self.store(set);
-        let stored = store.get(entry.key.as_bytes());
-        let before = store.usage();
+        let before = self.store(set).usage();
         let after = before.after(stored, Some(entry));
         let exceeds = |before: usize, after: usize, max: usize| after > before.max(CEILING_FACTOR * max);
         let is_full = match (set, &entry.value) {

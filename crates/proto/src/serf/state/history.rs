@@ -1,6 +1,8 @@
 //! [`History`]: the versions of shared values that newer ones have replaced.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::ops::Bound;
 
 use crate::serf::state::entry::Entry;
 use crate::serf::state::limits::{SHARED_BYTES_MAX, SHARED_KEYS_MAX};
@@ -15,7 +17,8 @@ const VERSIONS_PER_KEY: usize = 10;
 pub struct History {
     /// By the order of their addition.
     versions: BTreeMap<u64, Entry>,
-    serials: BTreeSet<(Name, u64)>,
+    /// The versions of each key, oldest first. No list is empty.
+    serials: BTreeMap<Name, Vec<u64>>,
     next_serial: u64,
     /// The bytes of the keys and values.
     size: usize,
@@ -26,35 +29,41 @@ impl History {
     /// Adds the newest former version of a key. It replaces the one before if both have the same value, so repeated
     /// writes push nothing out.
     pub fn add(&mut self, entry: Entry) {
-        let last = self.serials_of(&entry.key).next_back();
-        let repeated = last.filter(|last| self.versions[last].has_content_of(&entry));
-        let oldest = || self.serials_of(&entry.key).nth_back(VERSIONS_PER_KEY - 1);
-        if let Some(obsolete) = repeated.or_else(oldest) {
-            self.remove(obsolete);
+        let serials = self.serials.entry(entry.key.clone()).or_insert_with(|| Vec::with_capacity(1));
+        let is_repeated = serials.last().is_some_and(|last| self.versions[last].has_content_of(&entry));
+        let obsolete = if is_repeated {
+            serials.pop()
+        } else {
+            (serials.len() == VERSIONS_PER_KEY).then(|| serials.remove(0))
+        };
+        serials.push(self.next_serial);
+        if let Some(obsolete) = obsolete.and_then(|serial| self.versions.remove(&serial)) {
+            self.release_room(&obsolete);
         }
 
         self.size += entry.size();
         self.writer_bytes += entry.writer.as_bytes().len();
-        self.serials.insert((entry.key.clone(), self.next_serial));
         self.versions.insert(self.next_serial, entry);
         self.next_serial += 1;
 
-        while (self.len() > SHARED_KEYS_MAX || self.size > SHARED_BYTES_MAX)
-            && let Some(oldest) = self.versions.keys().next()
-        {
-            self.remove(*oldest);
+        while self.len() > SHARED_KEYS_MAX || self.size > SHARED_BYTES_MAX {
+            self.remove_oldest();
         }
     }
 
-    fn remove(&mut self, serial: u64) {
-        let Some(entry) = self.versions.remove(&serial) else { return };
-        self.size -= entry.size();
-        self.writer_bytes -= entry.writer.as_bytes().len();
-        self.serials.remove(&(entry.key, serial));
+    fn remove_oldest(&mut self) {
+        let Some((_, oldest)) = self.versions.pop_first() else { return };
+        self.release_room(&oldest);
+
+        match self.serials.get_mut(&oldest.key) {
+            Some(serials) if serials.len() > 1 => _ = serials.remove(0),
+            _ => _ = self.serials.remove(&oldest.key),
+        }
     }
 
-    fn serials_of(&self, key: &Name) -> impl DoubleEndedIterator<Item = u64> + use<'_> {
-        self.serials.range((key.clone(), 0)..=(key.clone(), u64::MAX)).map(|(_, serial)| *serial)
+    fn release_room(&mut self, entry: &Entry) {
+        self.size -= entry.size();
+        self.writer_bytes -= entry.writer.as_bytes().len();
     }
 
     /// All versions, oldest first.
@@ -64,16 +73,13 @@ impl History {
 
     /// The versions of a key, newest first.
     pub(crate) fn of(&self, key: &Name) -> impl Iterator<Item = &Entry> + use<'_> {
-        self.serials_of(key).rev().map(|serial| &self.versions[&serial])
+        self.serials.get(key).into_iter().flatten().rev().map(|serial| &self.versions[serial])
     }
 
     /// The keys with a prefix, sorted.
     pub(crate) fn keys<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Name> {
-        let mut last = None;
-        (self.serials.range((Name::from(prefix), 0)..))
-            .map(|(key, _)| key)
-            .take_while(|key| key.as_bytes().starts_with(prefix))
-            .filter(move |key| last.replace(*key) != Some(*key))
+        let from_prefix = self.serials.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        from_prefix.map(|(key, _)| key).take_while(|key| key.as_bytes().starts_with(prefix))
     }
 
     /// The number of versions.
@@ -94,7 +100,6 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec::Vec;
     use alloc::{format, vec};
 
     use super::*;

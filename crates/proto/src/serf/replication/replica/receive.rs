@@ -112,13 +112,17 @@ impl Replica {
     /// Merges the entry of a peer, and passes the result to the other parts.
     fn merge(&mut self, cx: &mut Context, table: &Table, message: &Message<'_>, entry: &Entry) -> Merged {
         let old = self.sets.store(message.set).get(entry.key.as_bytes());
-        if old.is_none() && self.is_forgotten(message, entry.stamp) {
+        let is_outdated = match old {
+            Some(old) => !entry.supersedes(old),
+            None => self.is_forgotten(message, entry.stamp),
+        };
+        if is_outdated {
             cx.stats.state_outdated += 1;
             return Merged::Known;
         }
-        let old = old.filter(|old| entry.supersedes(old)).cloned();
+        let old = old.cloned();
 
-        let merged = self.sets.merge(cx, table, message.set, entry.clone());
+        let merged = self.sets.merge(cx, table, message.set, entry.clone(), old.as_ref());
         match merged {
             Merged::New if message.set == Set::Values => {
                 self.writer.mark_dirty(cx.now(), entry.key.clone(), old);
@@ -146,6 +150,11 @@ impl Replica {
         message: &Message<'_>,
         entry: WireEntry<'_>,
     ) {
+        if self.sets.store(message.set).get(entry.key).is_some_and(|stored| entry.is_repetition(stored)) {
+            cx.stats.state_outdated += 1;
+            return;
+        }
+
         let entry = entry.to_entry(table);
         match self.merge(cx, table, message, &entry) {
             Merged::New => news::spread(cx, message.set, &entry, None),
