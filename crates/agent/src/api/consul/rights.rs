@@ -1,7 +1,6 @@
 //! What each route needs from a token.
 
-use axum::extract::{MatchedPath, Request};
-use axum::middleware::Next;
+use axum::http::Method;
 
 use super::error::{ApiResult, forbidden};
 use super::request::Context;
@@ -54,19 +53,13 @@ const RULES: &[Rule] = &[
 ];
 
 /// Refuses a request whose token lacks the right for its route. A route without a rule needs `rpc_auth`.
-pub(super) async fn check(
-    cx: Context,
-    route: Option<MatchedPath>,
-    request: Request,
-    next: Next,
-) -> ApiResult {
-    // A request without a route gets 404.
-    if let Some(route) = route {
-        let need = need_of(RULES, request.method(), route.as_str()).unwrap_or(RpcAuth);
-        cx.access().require(need).map_err(forbidden)?;
+pub(super) fn check(cx: &Context, method: &Method, route: &str) -> ApiResult<()> {
+    if !cx.access().is_limited() {
+        return Ok(());
     }
 
-    Ok(next.run(request).await)
+    let need = need_of(RULES, method, route).unwrap_or(RpcAuth);
+    cx.access().require(need).map_err(forbidden)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::extract::{Request, State};
+use axum::extract::{MatchedPath, Request, State};
 use axum::http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use axum::http::{StatusCode, Uri};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
@@ -32,8 +32,7 @@ pub(super) fn router(api: Arc<Api>) -> Router {
         .merge(queries)
         .merge(refusals::routes())
         .fallback(unknown_path)
-        .layer(from_fn(check_parameters))
-        .layer(from_fn(rights::check))
+        .layer(from_fn(check_request))
         .layer(from_fn(authorize::<BODY_MAX>))
         .layer(from_fn_with_state(api, complete))
 }
@@ -42,7 +41,11 @@ async fn unknown_path(uri: Uri) -> ApiError {
     not_found(format!("unknown path '{}'; this agent serves only a part of Consul's API", logged(uri.path())))
 }
 
-async fn check_parameters(cx: Context, request: Request, next: Next) -> ApiResult {
+/// One layer has all checks, because each layer costs every request several allocations.
+async fn check_request(cx: Context, route: Option<MatchedPath>, request: Request, next: Next) -> ApiResult {
+    if let Some(route) = route {
+        rights::check(&cx, request.method(), route.as_str())?;
+    }
     cx.check_parameters()?;
 
     let operation = Operation::of(request.method(), request.uri().path());
