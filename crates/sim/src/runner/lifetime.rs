@@ -221,7 +221,8 @@ impl Life<'_> {
         let near: Vec<_> = others().filter(|other| side(other) == side(&at)).collect();
 
         2 * others().filter(|other| self.has_cluster_disk(*other)).count() > self.nodes
-            && (near.is_empty() || near.iter().any(|other| self.has_cluster_disk(*other)))
+            && (near.is_empty()
+                || near.iter().any(|other| self.sim.is_up(*other) && self.has_cluster_disk(*other)))
     }
 
     fn start(&mut self, at: NodeIndex) {

@@ -173,7 +173,7 @@ impl Runner<'_> {
         Some((at, seed))
     }
 
-    /// What the manual asks of an operator, in the two cases in which nodes must not go on by themselves.
+    /// What the manual asks of an operator, in the three cases in which nodes must not go on by themselves.
     fn find_decision(&self) -> Option<(NodeIndex, Decision)> {
         let live = self.live_nodes();
 
@@ -183,6 +183,13 @@ impl Runner<'_> {
             if let Some(&at) = apart {
                 return Some((at, Decision::Merge));
             }
+        }
+
+        // A restarted disk has settled an ID, and no witness is left. To the others it looks like a disk from elsewhere.
+        let is_guarded =
+            |status: Status| status.is_confirmed && status.cluster.is_none() && !status.foreign.is_empty();
+        if let Some(&at) = live.iter().find(|at| is_guarded(self.values_status(**at))) {
+            return Some((at, Decision::Merge));
         }
 
         let has_majority = 2 * live.len() > self.sim.node_count() + self.replacements;

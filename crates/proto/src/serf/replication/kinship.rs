@@ -212,14 +212,14 @@ impl Kinship {
         self.announce(cx);
     }
 
-    /// The ID that most foreign members have.
+    /// The ID that most foreign members have. `None` for a new node, which has no cluster of its own to give up.
     pub(super) fn foreign_cluster(&self) -> Option<u64> {
         let mut members = BTreeMap::<u64, usize>::new();
         for cluster in self.foreign.values().filter(|cluster| **cluster != self.lineage.former) {
             *members.entry(*cluster).or_default() += 1;
         }
         let (cluster, _) = members.into_iter().max_by_key(|(_, count)| *count)?;
-        self.lineage.is_settled.then_some(cluster)
+        (self.lineage.is_settled || self.is_shared()).then_some(cluster)
     }
 
     /// Whether the digests of a peer say that an operator has moved this node's cluster to the peer's ID. If both

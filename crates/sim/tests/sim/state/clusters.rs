@@ -156,3 +156,32 @@ fn moved_disk_does_not_capture_a_cluster_that_is_a_moment_old() {
     assert_eq!(shown(sim, 2), [Some("production"), None, None]);
     assert!(status(sim, 0).is_apart && !status(sim, 0).is_confirmed);
 }
+
+#[test]
+fn operator_merges_a_cluster_that_cannot_settle_its_id_with_a_moved_disk() {
+    let sim = &mut Sim::new(1);
+    add_cluster(sim, 0..1, "staging");
+    let mut content = sim.state_disk(0).content();
+    content.has_moved = true;
+    sim.kill(0);
+    sim.state_disk_mut(0).restore(content);
+
+    // Without its peer, node 1 has no majority for its ID.
+    (1..3).for_each(|at| _ = sim.add(with_disk(at)).unwrap());
+    sim.join(2, 1);
+    put(sim, 1, "production", "v");
+    sim.run(SECOND / 10);
+    sim.power_off(2);
+    sim.start_with(0, |config| config.awaits_join = true).unwrap();
+    sim.join(0, 1);
+    let lines = log(sim, 1, 20 * SECOND);
+    assert!(lines.iter().any(|line| line.contains("serf kv merge")), "{lines:?}");
+    assert_eq!(status(sim, 1).cluster, None);
+
+    decide(sim, 1, Decision::Merge).unwrap();
+    sim.run(10 * SECOND);
+
+    for at in 0..2 {
+        assert_eq!(shown(sim, at), [Some("staging"), Some("v"), Some("v")]);
+    }
+}
