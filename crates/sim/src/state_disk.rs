@@ -19,6 +19,7 @@ pub struct StateDisk {
     /// The time that a write takes. Default: 2 ms.
     pub write_time: Duration,
     values: BTreeMap<Name, Entry>,
+    records: BTreeMap<Name, Entry>,
     member_state: Option<MemberState>,
     is_complete: bool,
     history: History,
@@ -38,6 +39,7 @@ impl StateDisk {
             is_full: false,
             write_time: WRITE_TIME,
             values: BTreeMap::new(),
+            records: BTreeMap::new(),
             member_state: None,
             is_complete: false,
             history: History::default(),
@@ -82,6 +84,7 @@ impl StateDisk {
     pub fn content(&self) -> Stored {
         let mut content = Stored::default();
         content.values = self.values.values().cloned().collect();
+        content.records = self.records.values().cloned().collect();
         content.member_state = self.member_state.clone();
         content.is_complete = self.is_complete;
         content.history = self.history.iter().cloned().collect();
@@ -128,12 +131,18 @@ impl StateDisk {
         if addition.is_whole {
             let deletions = mem::take(&mut self.values).into_values().filter(|entry| entry.value.is_none());
             self.forgotten.extend(deletions.map(|entry| entry.key));
+            self.records.clear();
             self.history = History::default();
             self.is_complete = false;
         }
         self.dropped.extend(addition.dropped);
         self.lineage = addition.lineage.or(self.lineage);
 
+        for record in addition.records {
+            if self.records.get(&record.key).is_none_or(|stored| record.supersedes(stored)) {
+                self.records.insert(record.key.clone(), record);
+            }
+        }
         for entry in addition.history {
             self.history.add(entry);
         }
@@ -151,7 +160,7 @@ impl StateDisk {
     }
 }
 
-/// A random first part of an addition. The values are written first. A replacement is atomic.
+/// A random first part of an addition. The records and the values are written first. A replacement is atomic.
 fn cut_off(mut addition: Stored, rng: &mut Rng) -> Stored {
     if addition.is_whole {
         return if rng.below(2) == 0 { addition } else { Stored::default() };

@@ -8,6 +8,7 @@ use crate::serf::query::{Query, QueryKey, RespondError};
 use crate::serf::request::{RequestError, RequestKey};
 use crate::serf::state::{Decision, StateError, Write};
 use crate::serf::tags::{Tags, TagsTooLong};
+use crate::serf::trust::TrustError;
 use crate::serf::user_event::EventTooLong;
 use crate::swim::{self, Address, CommandId, ExchangeError, KeyChange, Name, Peer, SeedCommand};
 
@@ -219,6 +220,14 @@ pub enum Command {
         /// What the operator has decided.
         decision: Decision,
     },
+    /// Count and log a call that the driver has refused for the role of its sender. It has no outcome.
+    #[doc(hidden)]
+    RecordRefusal {
+        /// The name of the sender.
+        sender: Name,
+        /// The missing right.
+        error: TrustError,
+    },
 }
 
 /// The result of a command.
@@ -249,6 +258,9 @@ pub enum Outcome {
     Failed(Failure),
     /// A member has answered a request with this body.
     Response(Vec<u8>),
+    /// A record is in effect. The node has written the values with these keys anew, which it would have made invalid.
+    #[doc(hidden)]
+    Rewritten(Vec<Name>),
 }
 
 /// Why a command failed. Nothing was changed or sent, unless the variant says otherwise. Messages that operators see
@@ -304,4 +316,7 @@ pub enum Failure {
     /// A request has no response, or a response was not sent.
     #[error(transparent)]
     Request(#[from] RequestError),
+    /// The role of this node does not allow the command, or a record is refused.
+    #[error(transparent)]
+    Trust(#[from] TrustError),
 }

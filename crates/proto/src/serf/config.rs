@@ -12,6 +12,7 @@ use crate::serf::sites::{SITE_TAG, ZONE_TAG, is_site_name};
 use crate::serf::snapshot::Snapshot;
 use crate::serf::state::{DELETIONS_MAX, Stored};
 use crate::serf::tags::{self, Tags, TagsTooLong};
+use crate::serf::trust::{Credential, TrustError};
 use crate::serf::user_event::USER_EVENT_MAX;
 
 /// The oldest supported Serf protocol version. It has a role instead of tags.
@@ -132,6 +133,12 @@ pub struct Config {
     /// The number of deleted keys above which the cluster forgets old ones. Simulations lower it.
     #[doc(hidden)]
     pub deletions_kept: usize,
+    /// The invitation of this node. With it, the node signs what it sends, and refuses what the role of a sender does not
+    /// allow: see [`trust`](crate::serf::trust). It never votes on a name conflict. Default: none.
+    pub credential: Option<Credential>,
+    /// Whether a node with a credential accepts everything, and only counts what it would refuse. A running cluster begins
+    /// with this. Off by default.
+    pub trust_audit: bool,
     /// Callbacks that accept or reject members, and make other decisions.
     pub policies: Policies,
     /// Whether the node announces that it is an agent, whose requests are the calls of other agents.
@@ -196,6 +203,8 @@ impl Config {
             store_member_state: true,
             deletion_retention: Duration::from_secs(3600),
             deletions_kept: DELETIONS_MAX / 2,
+            credential: None,
+            trust_audit: false,
             policies: Policies::default(),
             accepts_calls: false,
             keys_locked: false,
@@ -256,6 +265,14 @@ impl Config {
         if self.disable_coordinates && self.policies.ping.is_some() {
             return Err(ConfigError::PingPolicy);
         }
+        if let Some(credential) = &self.credential {
+            credential.check_name(&self.gossip.name)?;
+            if self.protocol_version == PROTOCOL_VERSION_MIN {
+                let text =
+                    "protocol version 2 exchanges no records: use version 3 or later with an invitation";
+                return Err(TrustError::Invalid(text.into()).into());
+            }
+        }
         Ok(())
     }
 }
@@ -294,6 +311,9 @@ pub enum ConfigError {
     /// [`Config::site`] or [`Config::zone`] is set together with a [`Config::protocol_version`] of 2.
     #[error("protocol version 2 has no tags for a site or a zone: use version 3 or later")]
     SiteWithoutTags,
+    /// [`Config::credential`] does not fit the name of this node, or its stored state.
+    #[error(transparent)]
+    Trust(#[from] TrustError),
 }
 
 #[cfg(test)]

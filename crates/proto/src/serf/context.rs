@@ -1,5 +1,7 @@
 //! What every part of the layer needs: time, settings, randomness, counters and outputs.
 
+use alloc::boxed::Box;
+use alloc::format;
 use alloc::vec::Vec;
 use core::{fmt, mem};
 
@@ -13,9 +15,12 @@ use crate::serf::output::outbox::Outbox;
 use crate::serf::output::streams::{StreamMessage, Streams};
 use crate::serf::stats::Stats;
 use crate::serf::tags::Tags;
+use crate::serf::trust::TrustError;
+use crate::serf::trust::records::Need;
+use crate::serf::verifier::Verifier;
 use crate::swim::{
-    Address, CommandId, Instant, Name, Notice, Origin, Peer, Readers, Rng, Severity, Suppressed, Topic,
-    TopicLimiter, usual_room,
+    Address, CommandId, Instant, LoggedName, Name, Notice, Origin, Peer, Readers, Rng, Severity, Suppressed,
+    Topic, TopicLimiter, usual_room,
 };
 use crate::wire::Malformed;
 
@@ -50,6 +55,8 @@ pub(crate) struct Context {
     pub(crate) streams: Streams,
     /// What each message about shared values says of their cluster. Only the replica sets it.
     pub(crate) values_header: Header<'static>,
+    /// `None` without a credential.
+    pub(crate) verifier: Option<Box<Verifier>>,
     datagrams: Vec<Datagram>,
     state_gossip: Vec<StateGossip>,
     limiter: TopicLimiter,
@@ -58,6 +65,12 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn new(config: Config, rng: Rng, now: Instant) -> Self {
         let outbox = Outbox::new(&config);
+        let verifier = config.credential.clone().map(|credential| {
+            let mut verifier =
+                Verifier::new(credential, config.gossip.name.clone(), !config.trust_audit, now);
+            verifier.set_announcement(&config.gossip.advertise, &config.gossip.meta);
+            Box::new(verifier)
+        });
         Self {
             now,
             config,
@@ -68,6 +81,7 @@ impl Context {
             queues: Queues::default(),
             streams: Streams::default(),
             values_header: Header::default(),
+            verifier,
             datagrams: Vec::new(),
             state_gossip: Vec::new(),
             limiter: TopicLimiter::default(),
@@ -150,6 +164,40 @@ impl Context {
     pub(crate) fn reject_malformed(&mut self, subject: fmt::Arguments<'_>, err: &Malformed) {
         self.stats.bad_messages += 1;
         self.notice(Severity::Warn, Topic::BadPacket, format_args!("{subject} refused: {err}"));
+    }
+
+    /// Whether this node refuses what the role of a sender does not allow.
+    pub(crate) fn enforces_roles(&self) -> bool {
+        self.verifier.as_ref().is_some_and(|verifier| verifier.is_enforcing())
+    }
+
+    /// Checks that peers accept a message of this node. The audit mode only counts an error. `subject` is its kind.
+    pub(crate) fn authorize_own(&mut self, subject: &str, need: Need<'_>) -> Result<(), TrustError> {
+        let Some(Err(error)) = self.verifier.as_ref().map(|verifier| verifier.authorize_own(need)) else {
+            return Ok(());
+        };
+        if self.enforces_roles() {
+            return Err(error);
+        }
+
+        let me = self.name().clone();
+        self.record_refusal(subject, me.as_bytes(), &error);
+        Ok(())
+    }
+
+    /// Counts and logs a message of `sender` that fails a check, unless the order of honest messages explains that.
+    pub(crate) fn record_refusal(&mut self, subject: &str, sender: &[u8], error: &TrustError) {
+        let Some(verifier) = &mut self.verifier else { return };
+        if error.is_early() || matches!(error, TrustError::Repeated | TrustError::Collected) {
+            return;
+        }
+
+        let verb = if verifier.is_enforcing() { "refused" } else { "would be refused" };
+        let of = if sender.is_empty() { "".into() } else { format!(" of '{}'", LoggedName(sender)) };
+        let text = format!("{subject}{of} {verb}: {error}");
+        verifier.record_refusal(self.now, text.clone());
+        self.stats.trust_refused += 1;
+        self.notice(Severity::Warn, Topic::RefusedClaim, format_args!("{text}"));
     }
 
     /// Queues a message for a single peer.

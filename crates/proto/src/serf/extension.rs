@@ -28,6 +28,8 @@ pub(crate) enum Kind {
     Copied,
     Request,
     Response,
+    AliveRequest,
+    Alive,
 }
 
 /// Encodes a message of this node.

@@ -12,6 +12,7 @@ mod member_changes;
 mod messages;
 mod restarts;
 mod sites;
+mod trust;
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -48,6 +49,7 @@ use crate::serf::snapshot::Snapshot;
 use crate::serf::snapshot::record::Clock;
 use crate::serf::state::{self, Decision, StateError, Write};
 use crate::serf::stats::Gauges;
+use crate::serf::verified_events::VerifiedEvents;
 use crate::swim::{
     self, Address, Callee, CommandId, ExchangeError, Gossip, Instant, ListId, Name, Origin, Peer, Reason,
     Rng, SeedCommand, State, Step,
@@ -77,6 +79,8 @@ pub(crate) struct Layer {
     persistence: Persistence,
     replica: Replica,
     requests: Requests,
+    /// Unused unless the node enforces roles.
+    verified_events: VerifiedEvents,
     /// The name that this node had with its disk, until the cluster has been told to remove it.
     former_name: Option<Name>,
 }
@@ -112,6 +116,7 @@ impl Layer {
             replica,
             former_name,
             requests: Requests::default(),
+            verified_events: VerifiedEvents::default(),
             cx,
         };
         if let Some(snapshot) = snapshot {
@@ -402,6 +407,9 @@ impl Layer {
 
     pub(crate) fn set_clock_step(&mut self, nanos: i64) {
         self.replica.set_clock_step(nanos);
+        if let Some(verifier) = &mut self.cx.verifier {
+            verifier.set_clock_step(nanos);
+        }
     }
 
     pub(crate) fn state_stored(&mut self, result: Result<(), String>) {
@@ -409,6 +417,7 @@ impl Layer {
     }
 
     pub(crate) fn send_request(&mut self, id: CommandId, request: NewRequest<'_>) -> Result<(), Failure> {
+        self.check_recipient(&request.to)?;
         self.requests.send(&mut self.cx, self.members.table(), id, request).map_err(Failure::Request)
     }
 
@@ -429,6 +438,7 @@ impl Layer {
     pub(crate) fn advance_replica(&mut self) {
         let cluster = self.cluster();
         self.replica.advance(&mut self.cx, self.members.table(), cluster, |cx| self.recovery.unlisted(cx));
+        self.follow_records();
     }
 
     pub(crate) fn lock_keys(&mut self, is_locked: bool) {
@@ -546,6 +556,7 @@ impl Layer {
         Deadline::earliest([
             Deadline::of(self.members.next_reap(self.cx.config()), Reason::Reap),
             Deadline::of(self.members.next_doubt(), Reason::Suspicion),
+            Deadline::of(self.verified_events.next_deadline(), Reason::Suspicion),
             Deadline::of(self.flapping.next_return(), Reason::Suspicion),
             Deadline::of(self.site_flapping.next_return(), Reason::Suspicion),
             self.recovery.next_deadline(&self.cx),

@@ -30,6 +30,8 @@ const LINEAGE: u8 = 8;
 const VERSION: u8 = 16;
 /// The node has a site, and observes the other members there.
 const SITE: u8 = 32;
+/// The node has a credential, and keeps records.
+const RECORDS: u8 = 64;
 /// The only agent that accepts calls without [`LINEAGE`]. It announces no version.
 const FIRST_AGENT: &str = "0.1.0";
 /// In older versions of the Serf protocol, all bytes of the meta data are the role.
@@ -44,6 +46,9 @@ pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong>
     }
     if config.site.is_some() {
         capabilities |= SITE;
+    }
+    if config.credential.is_some() {
+        capabilities |= RECORDS;
     }
     if config.accepts_calls {
         capabilities |= CALLS;
@@ -68,6 +73,11 @@ pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong>
 /// Whether a member has only changed its mark, as an upgrade does. Handlers do not see the mark.
 pub(super) fn is_only_difference(a: &Identity, b: &Identity) -> bool {
     a.addr == b.addr && a.versions == b.versions && split(&a.meta).0 == split(&b.meta).0
+}
+
+/// Meta data without its mark.
+pub(super) fn encoded_tags(meta: &[u8]) -> &[u8] {
+    split(meta).0
 }
 
 /// The encoded tags, and the version after them.
@@ -119,6 +129,11 @@ pub(super) fn has_lineage(meta: &[u8]) -> bool {
 /// Whether a member with this meta data exchanges the further parts of member states.
 pub(super) fn has_parts(meta: &[u8]) -> bool {
     has_state(meta) && has_lineage(meta)
+}
+
+/// Whether a member with this meta data keeps the records of an admin key.
+pub(super) fn has_records(meta: &[u8]) -> bool {
+    has_parts(meta) && has(meta, RECORDS)
 }
 
 impl<I, A> Member<I, A> {

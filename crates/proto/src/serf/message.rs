@@ -2,8 +2,10 @@
 
 use alloc::vec::Vec;
 
+use crate::serf::trust::Proof;
 use crate::swim::PeerCertificate;
-use crate::wire::{Malformed, MessageKind, Reader, Value, serf};
+use crate::wire::value::messages;
+use crate::wire::{Dialect, Malformed, MessageKind, Reader, Value, Writer, serf};
 
 /// The certificate of the peer that sent a message, from transports with certificates.
 pub(crate) type Certificate<'a> = Option<&'a dyn PeerCertificate>;
@@ -32,4 +34,25 @@ pub(crate) fn decode<'a, T: Value<'a>>(kind: MessageKind, message: &'a [u8]) -> 
     }
 
     T::read(&mut Reader::new(body))
+}
+
+messages! {
+    /// The key that a signed event or query has beyond those of HashiCorp's Serf.
+    struct WithProof<'a> {
+        proof: &'a [u8] = P,
+    }
+}
+
+/// Adds the key `P` to an encoded message whose map has fewer than 15 keys. HashiCorp's agents ignore and forward it.
+pub(crate) fn append_proof<'a>(message: &mut Vec<u8>, proof: &impl Value<'a>) {
+    message[1] += 1;
+
+    let mut writer = Writer::new(message, Dialect::Gossip);
+    writer.key("P");
+    proof.write(&mut writer);
+}
+
+/// The proof in an event or a query with its type byte.
+pub(crate) fn read_proof(message: &[u8]) -> Option<Proof> {
+    Proof::from_bytes(WithProof::read(&mut Reader::new(message.get(1..)?)).ok()?.proof)
 }

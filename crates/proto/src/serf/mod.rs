@@ -15,14 +15,14 @@
 //!
 //! | Modules | Content |
 //! |---|---|
-//! | `names`, `tags`, `sites`, `member`, `condition`, `readiness`, `stats`, `pattern`, `query`, `request`, `state`, `user_event` | plain public types |
+//! | `names`, `tags`, `sites`, `member`, `condition`, `readiness`, `stats`, `pattern`, `query`, `trust`, `request`, `state`, `user_event` | plain public types |
 //! | `snapshot`, `policy`, `config`, `command`, `event` | the file format, and the interface of a node |
 //! | `lamport`, `message`, `mark`, `deadline` | helpers without state of a node |
-//! | `output`, `context` | time, settings, randomness, counters, broadcast queues and events |
+//! | `verifier`, `output`, `context` | time, settings, randomness, counters, signatures, broadcast queues and events |
 //! | `delivery`, `joins` | which user events and queries are new; the join commands |
 //! | `members` | the member table, intents, reaping and name conflicts |
 //! | `extension`, `replication`, `requests` | replicated state and requests, between members with the mark |
-//! | `events`, `queries`, `keys`, `coordinate`, `flapping`, `recovery`, `persistence`, `tasks` | the other parts |
+//! | `events`, `queries`, `keys`, `coordinate`, `flapping`, `recovery`, `persistence`, `tasks`, `verified_events` | the other parts |
 //! | `layer` | routes messages, notifications, full states and deadlines to the parts |
 //! | `node` | routes inputs and commands to the two layers |
 
@@ -66,7 +66,10 @@ pub mod state;
 mod stats;
 pub(crate) mod tags;
 mod tasks;
+pub mod trust;
 mod user_event;
+mod verified_events;
+mod verifier;
 
 #[cfg(test)]
 mod tests;

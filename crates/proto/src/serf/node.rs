@@ -2,6 +2,8 @@
 //!
 //! The node routes inputs and commands to the two layers. It runs the tasks that need both of them.
 
+mod trust;
+
 use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
@@ -94,6 +96,11 @@ impl Node {
     /// Returns the first invalid setting: one that [`Config::check`] rejects, or one of the gossip layer.
     pub fn new(mut config: Config, seed: [u8; 32], now: Instant) -> Result<Self, ConfigError> {
         config.check()?;
+        if let Some(stored) = &config.stored_state {
+            config.check_stored_state(stored)?;
+        }
+        // Votes are unsigned.
+        config.enable_name_conflict_resolution &= config.credential.is_none();
         config.gossip.meta = mark::meta(&config, &config.tags)?;
         config.gossip.protocol_version = GOSSIP_VERSION;
         config.gossip.delegate_versions =
@@ -130,6 +137,8 @@ impl Node {
         if let Some(pairs) = first_state {
             layer.set_first_state(&pairs);
         }
+        layer.announce(&gossip.local().meta);
+        layer.follow_records();
 
         let mut node = Self { gossip, layer, tasks: Tasks::default(), leave: PendingLeave::default() };
         node.begin_rejoin_round();
@@ -277,14 +286,16 @@ impl Node {
         self.layer.set_clock_step(nanos);
     }
 
-    /// The state of a live member, which may be empty. `None` if no such member is alive or leaving.
+    /// The state of a live member, which may be empty. `None` if no such member is alive or leaving. A node
+    /// that enforces roles leaves out the members that are not [verified](Node::verify_member).
     ///
     /// # Errors
     ///
     /// [`StateError::NotCaughtUp`] or [`StateError::Unmarked`] if this node may lack states of its peers.
     pub fn member_state(&self, name: &[u8]) -> Result<Option<MemberState>, StateError> {
         let replica = self.layer.caught_up_replica(Set::MemberStates)?;
-        Ok(if self.table().is_present(name) { Some(replica.member_state(name)) } else { None })
+        let is_shown = self.table().is_present(name) && self.layer.admits_member(name);
+        Ok(is_shown.then(|| replica.member_state(name)))
     }
 
     /// The members that are alive or leaving, each with its state, sorted by name.
@@ -297,7 +308,10 @@ impl Node {
         let present = self.table().iter().filter(|record| record.status().is_present());
 
         let mut states: Vec<_> = present
-            .map(|record| (record.to_member(), replica.member_state(record.name().as_bytes())))
+            .filter_map(|record| {
+                let (member, _) = self.admit_member(record.to_member())?;
+                Some((member, replica.member_state(record.name().as_bytes())))
+            })
             .collect();
         states.sort_unstable_by(|(a, _), (b, _)| a.name.cmp(&b.name));
         Ok(states)
@@ -508,6 +522,9 @@ impl Node {
             Command::Pause { id, duration } => self.pause(id, duration),
             Command::HandOver { id } => self.layer.hand_over(Some(id)),
             Command::Decide { id, decision } => self.layer.decide(id, decision),
+            Command::RecordRefusal { sender, error } => {
+                self.cx_mut().record_refusal("call", sender.as_bytes(), &error);
+            }
             Command::Seeds(list, command) => self.layer.seed_command(list, command),
             Command::StateStored { result } => self.layer.state_stored(result),
             Command::KeysStored { key, result } => self.layer.keys_stored(key, result),
@@ -604,6 +621,7 @@ impl Node {
         // The gossip layer rejects new tags if the local policy does, or if this node has left.
         if *self.gossip.local().meta == *meta {
             self.cx_mut().set_tags(tags);
+            self.layer.announce(&meta);
             warn_of_missing_mark(self.cx_mut(), &meta);
         }
     }

@@ -4,6 +4,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use core::time::Duration;
 
+use crate::serf::trust::{Role, TrustError};
 use crate::swim::{Escaped, ExchangeError, LoggedName, Name};
 
 /// Most bytes in the body of a request or a response.
@@ -21,6 +22,8 @@ pub struct Request {
     pub body: Arc<[u8]>,
     /// How long the sender waits for the response, at most 10 minutes.
     pub timeout: Duration,
+    /// The role of the sender, if this node has a credential and has verified the request.
+    pub role: Option<Role>,
 }
 
 /// Identifies a received [`Request`].
@@ -55,4 +58,7 @@ pub enum RequestError {
     /// The request has been answered already, or has timed out. The response was not sent.
     #[error("the request is answered already, or has timed out")]
     Closed,
+    /// This node enforces roles, and cannot verify the member. Nothing was sent.
+    #[error("the member '{}' is not verified: {}", LoggedName(.0.as_bytes()), .1)]
+    Unverified(Name, TrustError),
 }

@@ -1,18 +1,24 @@
 //! Requests to one member. The request and the response each travel on a stream of their own.
 
-use alloc::string::String;
+mod signed;
+
+use alloc::string::{String, ToString};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
+use self::signed::Call;
 use crate::serf::command::{Failure, Outcome};
 use crate::serf::context::Context;
 use crate::serf::event::Event;
 use crate::serf::extension::{self, Header, Kind};
 use crate::serf::members::table::Table;
 use crate::serf::request::{BODY_MAX, Request, RequestError, RequestKey};
+use crate::serf::trust::records::Need;
+use crate::serf::trust::{Proof, Role, TrustError};
 use crate::swim::{
-    Address, CommandId, ExchangeError, Instant, LoggedName, Name, Peer, Severity, TimeMap, Topic,
+    Address, CommandId, ExchangeError, Host, Instant, LoggedName, Name, Peer, Severity, TimeMap, Topic,
 };
 use crate::wire::value::messages;
 use crate::wire::{Malformed, Reader};
@@ -39,6 +45,7 @@ messages! {
         port: u16 = P,
         timeout_millis: u64 = M,
         body: &'a [u8] = B,
+        proof: &'a [u8] = S if is_set,
     }
 
     #[derive(Copy)]
@@ -46,6 +53,7 @@ messages! {
         /// The response, or the reason for the rejection.
         body: &'a [u8] = B,
         is_rejection: bool = R if is_set,
+        proof: &'a [u8] = S if is_set,
     }
 }
 
@@ -64,6 +72,8 @@ pub(crate) struct Requests {
 struct Sent {
     command: CommandId,
     to: Name,
+    /// The response must be signed for this one.
+    proof: Option<Proof>,
 }
 
 #[derive(Debug)]
@@ -72,6 +82,7 @@ struct Open {
     requester: Option<Peer>,
     id: u64,
     bytes: usize,
+    call: Call,
 }
 
 /// A request of this node.
@@ -110,10 +121,12 @@ impl Requests {
 
         cx.stats.requests_sent += 1;
         let id = cx.rng.next_u64();
-        self.sent.insert(id, cx.now() + timeout, Sent { command, to });
+        let proof = if is_local { None } else { signed::sign_call(cx, &to, id, body) };
+        self.sent.insert(id, cx.now() + timeout, Sent { command, to, proof: proof.clone() });
         if is_local {
-            let from = cx.name().clone();
-            self.open(cx, from, Open { requester: None, id, bytes: body.len() }, body, timeout);
+            let role = cx.verifier.as_ref().and_then(|it| it.authorize_own(Need::Invitation).ok().cloned());
+            let call = Call { from: cx.name().clone(), proof: Vec::new() };
+            self.open(cx, role, Open { requester: None, id, bytes: body.len(), call }, body, timeout);
             return Ok(());
         }
 
@@ -123,6 +136,7 @@ impl Requests {
             port: cx.config().gossip.advertise.port,
             timeout_millis,
             body,
+            proof: proof.as_ref().map_or(&[], Proof::as_bytes),
         };
         let message = extension::encode(cx, Kind::Request, id, 0, &request);
         if !cx.send_reliably(record.to_peer(), message, id) {
@@ -146,11 +160,26 @@ impl Requests {
         }
     }
 
-    fn receive_response(&mut self, cx: &mut Context, from: &[u8], id: u64, response: WireResponse<'_>) {
-        if self.sent.get(&id).is_none_or(|(_, sent)| sent.to.as_bytes() != from) {
+    fn receive_response(
+        &mut self,
+        cx: &mut Context,
+        source: &Host,
+        header: Header<'_>,
+        response: WireResponse<'_>,
+    ) {
+        let Some((_, sent)) = self.sent.get(&header.id).filter(|(_, sent)| sent.to.as_bytes() == header.from)
+        else {
             cx.stats.late_answers += 1;
             return;
+        };
+
+        // A refused response leaves the request open, because the true one may follow.
+        if signed::verify_reply(cx, source, sent, response).is_ok() || !cx.enforces_roles() {
+            self.complete(cx, header.id, response);
         }
+    }
+
+    fn complete(&mut self, cx: &mut Context, id: u64, response: WireResponse<'_>) {
         let Some(sent) = self.sent.remove(&id) else { return };
 
         if response.is_rejection {
@@ -176,7 +205,7 @@ impl Requests {
         if kind == Kind::Response {
             let response = WireResponse::read(body)?;
             check_body(response.body)?;
-            self.receive_response(cx, header.from, header.id, response);
+            self.receive_response(cx, &source.host, header, response);
             return Ok(());
         }
 
@@ -197,14 +226,29 @@ impl Requests {
             Some(record) if record.status().is_present() => record.to_peer(),
             _ => Peer::new(Address { host: source.host.clone(), port: request.port }, from.clone()),
         };
-        let open =
-            Open { requester: Some(requester), id: header.id, bytes: header.from.len() + request.body.len() };
-        self.open(cx, from, open, request.body, Duration::from_millis(request.timeout_millis));
+        let proof = if request.proof.len() == Proof::LEN { request.proof.to_vec() } else { Vec::new() };
+        let call = Call { from, proof };
+        let bytes = header.from.len() + request.body.len();
+        let open = Open { requester: Some(requester), id: header.id, bytes, call };
+
+        let role = match signed::verify_call(cx, &source.host, header, request) {
+            Ok(role) => role,
+            // The true call may be open, or may follow.
+            Err(TrustError::Repeated) => return Ok(()),
+            Err(_) if !cx.enforces_roles() => None,
+            Err(error) => {
+                if signed::must_reject(cx, &source.host, &error) {
+                    self.send_response(cx, open, Err(&error.to_string()));
+                }
+                return Ok(());
+            }
+        };
+        self.open(cx, role, open, request.body, Duration::from_millis(request.timeout_millis));
         Ok(())
     }
 
     /// Reports a request to the driver, or rejects it at a limit.
-    fn open(&mut self, cx: &mut Context, from: Name, open: Open, body: &[u8], timeout: Duration) {
+    fn open(&mut self, cx: &mut Context, role: Option<Role>, open: Open, body: &[u8], timeout: Duration) {
         if self.open.len() >= OPEN_MAX || self.open_bytes + open.bytes > OPEN_BYTES_MAX {
             cx.stats.requests_refused += 1;
             cx.notice(
@@ -219,9 +263,10 @@ impl Requests {
         self.last_key += 1;
         let key = RequestKey(self.last_key);
         let timeout = timeout.min(TIMEOUT_MAX);
+        let from = open.call.from.clone();
         self.open_bytes += open.bytes;
         self.open.insert(key, cx.now() + timeout, open);
-        cx.outbox.push(Event::Request(Request { key, from, body: Arc::from(body), timeout }));
+        cx.outbox.push(Event::Request(Request { key, from, body: Arc::from(body), timeout, role }));
     }
 
     /// Sends the response to a request, or the reason for its rejection.
@@ -245,17 +290,20 @@ impl Requests {
 
     fn send_response(&mut self, cx: &mut Context, open: Open, response: Result<&[u8], &str>) {
         let response = match response {
-            Ok(body) => WireResponse { body, is_rejection: false },
+            Ok(body) => WireResponse { body, is_rejection: false, proof: &[] },
             Err(reason) => WireResponse {
                 body: &reason.as_bytes()[..reason.floor_char_boundary(REASON_MAX)],
                 is_rejection: true,
+                proof: &[],
             },
         };
         let Some(requester) = open.requester else {
-            let me = cx.name().clone();
-            return self.receive_response(cx, me.as_bytes(), open.id, response);
+            cx.stats.late_answers += u64::from(self.sent.get(&open.id).is_none());
+            return self.complete(cx, open.id, response);
         };
 
+        let proof = signed::sign_reply(cx, &open.call, response);
+        let response = WireResponse { proof: proof.as_ref().map_or(&[], Proof::as_bytes), ..response };
         let message = extension::encode(cx, Kind::Response, open.id, 0, &response);
         cx.send_reliably(requester, message, 0);
     }

@@ -32,6 +32,8 @@ messages! {
         pub(crate) events: List<'a, SavedEvent<'a>> = Events,
         pub(crate) replica: &'a [u8] = Replica,
         pub(crate) lost_sites: List<'a, &'a [u8]> = LostSites,
+        /// The members whose departure a node that enforces roles has not reported yet.
+        pub(crate) in_doubt: List<'a, &'a [u8]> = InDoubt,
     }
 
     /// How far the node has come since its start.

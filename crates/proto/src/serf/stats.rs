@@ -118,6 +118,8 @@ pub struct Stats {
     pub values_dropped: u64,
     /// Deleted keys that this node has forgotten.
     pub deletions_forgotten: u64,
+    /// Messages and entries that were refused for their proof or their role. The audit mode counts and accepts them.
+    pub trust_refused: u64,
 }
 
 /// Gauges of a node.

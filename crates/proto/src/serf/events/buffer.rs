@@ -6,6 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
+use crate::serf::trust::Proof;
 use crate::swim::Name;
 use crate::wire::List;
 use crate::wire::serf::{Event, UserEvents};
@@ -22,6 +23,8 @@ pub(super) struct StoredEvent {
     pub(super) name: Name,
     /// An absent and an empty payload mean the same, but are encoded differently. The original form is kept.
     pub(super) payload: Option<Arc<[u8]>>,
+    /// Its verified proof, and the flag `coalesce` that the proof covers.
+    pub(super) signed: Option<(Proof, bool)>,
 }
 
 impl StoredEvent {
@@ -32,7 +35,9 @@ impl StoredEvent {
     /// The approximate memory of the event, in bytes.
     fn size(&self) -> usize {
         let payload = self.payload.as_deref().unwrap_or_default();
-        self.name.as_bytes().len() + payload.len() + OVERHEAD_BYTES
+        let size = self.name.as_bytes().len() + payload.len() + OVERHEAD_BYTES;
+        // A full state has a signed event twice.
+        self.signed.as_ref().map_or(size, |(proof, _)| 2 * size + proof.as_bytes().len())
     }
 }
 
@@ -66,6 +71,15 @@ impl EventBuffer {
             let Some((_, earliest)) = self.slots.pop_first() else { return };
             self.bytes -= earliest.iter().map(StoredEvent::size).sum::<usize>();
         }
+    }
+
+    /// The events with their Lamport times, earliest first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &StoredEvent)> {
+        self.slots.iter().flat_map(|(ltime, slot)| slot.iter().map(|event| (*ltime, event)))
+    }
+
+    pub(super) fn at(&self, ltime: u64) -> impl Iterator<Item = &StoredEvent> {
+        self.slots.get(&ltime).into_iter().flatten()
     }
 
     pub(super) fn to_wire(&self) -> WireEvents<'_> {
@@ -123,7 +137,7 @@ mod tests {
     use alloc::vec::Vec;
 
     fn event(name: &str) -> StoredEvent {
-        StoredEvent { name: name.into(), payload: None }
+        StoredEvent { signed: None, name: name.into(), payload: None }
     }
 
     fn times(buffer: &EventBuffer) -> Vec<u64> {

@@ -1,12 +1,15 @@
 //! User events of this node and of other nodes. Each event is stored, reported and forwarded once.
 
 mod buffer;
+mod signed;
 
 use alloc::borrow::Cow;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use self::buffer::{EventBuffer, StoredEvent, WireEvents};
+pub(crate) use self::signed::verify;
+use crate::serf::command::Failure;
 use crate::serf::config::Config;
 use crate::serf::context::Context;
 use crate::serf::delivery::cutoff::Cutoff;
@@ -16,6 +19,7 @@ use crate::serf::event;
 use crate::serf::message::{Exchange, encode};
 use crate::serf::output::broadcast::QueueKind;
 use crate::serf::snapshot::Snapshot;
+use crate::serf::trust::Proof;
 use crate::serf::user_event::{EventTooLong, USER_EVENT_MAX};
 use crate::swim::{Name, Origin, Severity, Topic};
 use crate::wire::serf::{Event, PushPull, UserEvent, UserEvents};
@@ -61,10 +65,10 @@ impl Events {
         cx: &mut Context,
         cutoff: &Cutoff,
         new: &NewEvent<'_>,
-    ) -> Result<Admission, EventTooLong> {
+    ) -> Result<Admission, Failure> {
         let limit = cx.config().user_event_size_limit;
         if new.name.as_bytes().len() + new.payload.len() > limit {
-            return Err(EventTooLong::Configured(limit));
+            return Err(EventTooLong::Configured(limit).into());
         }
 
         let event = UserEvent {
@@ -73,13 +77,14 @@ impl Events {
             payload: if new.payload.is_empty() { None } else { Some(Cow::Borrowed(new.payload)) },
             coalesce: new.coalesce,
         };
-        let message = encode(MessageKind::UserEvent, &event);
+        let mut message = encode(MessageKind::UserEvent, &event);
         if message.len() > limit {
-            return Err(EventTooLong::EncodedConfigured(limit));
+            return Err(EventTooLong::EncodedConfigured(limit).into());
         }
+        let proof = signed::sign(cx, event.name, &mut message)?;
 
         // The event is always new, because the clock is later than all times that it has witnessed.
-        let admission = self.receive(cx, cutoff, &event, Delivery::Gossiped);
+        let admission = self.receive(cx, cutoff, &event, proof, Delivery::Gossiped);
 
         let len = message.len();
         let room = cx.queues.room();
@@ -99,12 +104,13 @@ impl Events {
         Ok(admission)
     }
 
-    /// Stores and reports an event if it is new.
+    /// Stores and reports an event if it is new. `proof` must be verified.
     pub(crate) fn receive(
         &mut self,
         cx: &mut Context,
         cutoff: &Cutoff,
         event: &UserEvent<'_>,
+        proof: Option<Proof>,
         via: Delivery,
     ) -> Admission {
         let ltime = event.ltime;
@@ -120,7 +126,8 @@ impl Events {
         let name = Name::from(event.name);
         let payload: Arc<[u8]> = payload.into();
         let stored_payload = if event.payload.is_some() { Some(payload.clone()) } else { None };
-        self.buffer.push(ltime, StoredEvent { name: name.clone(), payload: stored_payload });
+        let signed = proof.map(|proof| (proof, event.coalesce));
+        self.buffer.push(ltime, StoredEvent { name: name.clone(), payload: stored_payload, signed });
 
         // Coalescing keeps only the latest events by Lamport time. An event whose time other nodes may not
         // follow is reported at once, so that it does not displace theirs.
@@ -139,7 +146,8 @@ impl Events {
     }
 
     /// Stores the events in the full state of this node's predecessor, which has reported them.
-    pub(crate) fn remember(&mut self, cx: &mut Context, state: &PushPull<'_>) {
+    pub(crate) fn remember(&mut self, cx: &mut Context, state: &PushPull<'_>, encoded_state: &[u8]) {
+        let mut proofs = signed::remember_proofs(cx, encoded_state);
         let mut slots: Vec<UserEvents<'_>> = state.events.iter().flatten().collect();
         slots.sort_by_key(|slot| slot.ltime);
 
@@ -147,12 +155,14 @@ impl Events {
             for Event { name, payload } in events.iter() {
                 let key = (name, payload.as_deref().unwrap_or_default());
                 let _ = self.duplicates.admit(cx, 0, ltime, key, Delivery::Direct);
-                self.buffer.push(ltime, StoredEvent { name: name.into(), payload: payload.map(Arc::from) });
+                let signed = proofs.remove(&(ltime, name, payload.clone().unwrap_or_default()));
+                self.buffer
+                    .push(ltime, StoredEvent { name: name.into(), payload: payload.map(Arc::from), signed });
             }
         }
     }
 
-    /// Reports the new events in the full state of a peer. `on_event` receives the decision about each event.
+    /// Reports the new events in the full state of a peer, without their proofs. `on_event` receives the decision about each.
     pub(crate) fn merge_events(
         &mut self,
         cx: &mut Context,
@@ -170,7 +180,7 @@ impl Events {
                 for Event { name, payload } in slot.events.iter() {
                     let event = UserEvent { ltime: slot.ltime, name, payload, coalesce: false };
                     match check_length(&event) {
-                        Ok(()) => on_event(self.receive(cx, cutoff, &event, Delivery::Direct)),
+                        Ok(()) => on_event(self.receive(cx, cutoff, &event, None, Delivery::Direct)),
                         Err(err) => cx.reject_malformed(format_args!("user event in a remote state"), &err),
                     }
                 }
@@ -211,7 +221,7 @@ mod tests {
         assert_eq!(cx.queues.len(QueueKind::OwnEvent), 1);
 
         let echo = UserEvent { ltime: 1, name: b"deploy", payload: None, coalesce: false };
-        assert_eq!(events.receive(cx, &cutoff, &echo, Delivery::Gossiped), Admission::Rejected);
+        assert_eq!(events.receive(cx, &cutoff, &echo, None, Delivery::Gossiped), Admission::Rejected);
         assert_eq!(events.take_names(), [("deploy".into(), 1)]);
     }
 

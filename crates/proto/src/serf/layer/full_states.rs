@@ -24,7 +24,14 @@ impl Layer {
             events: List::of(&slots),
             query_ltime: self.queries.time(),
         };
+        let start = out.len();
         serf::put(out, MessageKind::PushPull, |writer| state.write(writer));
+
+        if self.cx.verifier.is_some() {
+            let mut encoded = out.split_off(start);
+            self.events.append_signed(&self.cx, &mut encoded);
+            out.append(&mut encoded);
+        }
     }
 
     /// Whether this node has exchanged states with itself. A list of join addresses may include its own.
@@ -57,8 +64,13 @@ impl Layer {
         self.merge_members(&state);
         self.update_cutoff(&state, listing, exchange);
 
-        let record = |admission| self.persistence.record_message(Clock::Event, admission);
-        self.events.merge_events(&mut self.cx, &self.cutoff, &state, record);
+        let mut record = |admission| self.persistence.record_message(Clock::Event, admission);
+        if self.cx.verifier.is_some() {
+            self.events.merge_signed(&mut self.cx, &self.cutoff, bytes, &mut record);
+        }
+        if !self.cx.enforces_roles() {
+            self.events.merge_events(&mut self.cx, &self.cutoff, &state, record);
+        }
         self.release_early_messages();
     }
 

@@ -129,7 +129,11 @@ impl Layer {
 
         self.members.log_change(cx, change);
         self.persistence.record_member(cx, self.members.table(), change);
-        cx.outbox.member_event(cx.now(), change);
+        if cx.enforces_roles() {
+            self.verified_events.record_changes([name.clone()]);
+        } else {
+            cx.outbox.member_event(cx.now(), change);
+        }
 
         self.recovery.member_changed(cx, change);
         if change.is_departure() || change.kind == MemberEventKind::Reap {

@@ -2,17 +2,18 @@
 
 use super::Layer;
 use crate::serf::delivery::duplicates::Delivery;
-use crate::serf::events::check_length;
+use crate::serf::events::{self, check_length};
 use crate::serf::extension::{self, Header};
 use crate::serf::keys::operation::KeyOperation;
 use crate::serf::members::intents::IntentSource;
 use crate::serf::members::name_conflict;
 use crate::serf::message::Certificate;
 use crate::serf::output::broadcast::QueueKind;
-use crate::serf::queries::{InternalQuery, Receipt, log_respond_error};
+use crate::serf::queries::{self, InternalQuery, Receipt, log_respond_error};
 use crate::serf::replication;
 use crate::serf::requests;
 use crate::serf::snapshot::record::Clock;
+use crate::serf::trust::{Proof, TrustError};
 use crate::swim::{Address, LoggedName, Origin, Severity, Topic};
 use crate::wire::serf::{self, Join, Leave, QueryResponse, UserEvent};
 use crate::wire::{Malformed, MessageKind, Reader};
@@ -66,11 +67,19 @@ impl Layer {
                 if self.hold_if_early(from, bytes) {
                     return Ok(());
                 }
-                (QueueKind::Event, self.receive_event(&event, via))
+                let verified = events::verify(&mut self.cx, &from.host, &event, bytes);
+                if self.refuses(verified.as_ref().err(), from, bytes) {
+                    return Ok(());
+                }
+                (QueueKind::Event, self.receive_event(&event, verified.unwrap_or_default(), via))
             }
             MessageKind::Query => {
                 let query = serf::Query::read(reader)?;
                 if self.hold_if_early(from, bytes) {
+                    return Ok(());
+                }
+                let verified = queries::signed::verify(&mut self.cx, &from.host, &query, bytes);
+                if self.refuses(verified.as_ref().err(), from, bytes) {
                     return Ok(());
                 }
                 (QueueKind::Query, self.receive_query(from, &query, via))
@@ -120,11 +129,27 @@ impl Layer {
         }
 
         let table = self.members.table();
-        if is_request {
-            self.requests.receive(&mut self.cx, table, from, kind, header, body)
-        } else {
-            self.replica.receive(&mut self.cx, table, kind, header, body)
+        match kind {
+            extension::Kind::AliveRequest => {
+                self.verified_events.receive_question(&mut self.cx, from, header)
+            }
+            extension::Kind::Alive => {
+                self.verified_events.receive_reply(&mut self.cx, from, header.from, body.str()?);
+            }
+            _ if is_request => self.requests.receive(&mut self.cx, table, from, kind, header, body)?,
+            _ => self.replica.receive(&mut self.cx, table, &from.host, kind, header, body)?,
         }
+        Ok(())
+    }
+
+    /// Whether a user event or a query has no effect now, because of this error. It is held until the next record if
+    /// its signer is unknown.
+    fn refuses(&mut self, error: Option<&TrustError>, from: &Address, bytes: &[u8]) -> bool {
+        let Some(error) = error.filter(|_| self.cx.enforces_roles()) else { return false };
+        if error.is_early() {
+            self.early.hold(&mut self.cx, from, bytes);
+        }
+        true
     }
 
     /// Holds a user event or a query of another node if this node has yet to join. Returns whether it did.
@@ -143,8 +168,8 @@ impl Layer {
     }
 
     /// Returns whether to forward the event.
-    fn receive_event(&mut self, event: &UserEvent<'_>, via: Delivery) -> bool {
-        let admission = self.events.receive(&mut self.cx, &self.cutoff, event, via);
+    fn receive_event(&mut self, event: &UserEvent<'_>, proof: Option<Proof>, via: Delivery) -> bool {
+        let admission = self.events.receive(&mut self.cx, &self.cutoff, event, proof, via);
         self.persistence.record_message(Clock::Event, admission);
         admission.is_accepted()
     }

@@ -33,6 +33,7 @@ impl Layer {
         let first_state = self.recovery.first_state();
         let lost_sites: Vec<&[u8]> = self.sites.names().map(Name::as_bytes).collect();
 
+        let in_doubt = self.verified_events.in_doubt();
         let resumption = Resumption {
             format: FORMAT,
             label: &self.cx.config().gossip.label,
@@ -40,6 +41,7 @@ impl Layer {
             members: List::of(&members),
             full_state: &full_state,
             lost_sites: List::of(&lost_sites),
+            in_doubt: List::of(&in_doubt),
             progress: Progress {
                 has_joined: self.joins.has_joined(),
                 is_merged: first_state.is_merged(),
@@ -179,7 +181,7 @@ impl Layer {
         self.members.merge_clock(&state, exchange);
         self.events.merge_clock(&state, exchange);
         self.queries.merge_clock(&state, exchange);
-        self.events.remember(&mut self.cx, &state);
+        self.events.remember(&mut self.cx, &state, resumption.full_state);
 
         if resumption.progress.has_cutoff {
             // Nothing shows which queries, and which events before the buffer, the predecessor has received.
@@ -190,13 +192,22 @@ impl Layer {
     }
 
     fn resume_events(&mut self, resumption: &Resumption<'_>) {
+        let enforces_roles = self.cx.enforces_roles();
+        if enforces_roles {
+            self.resume_verified_events(resumption);
+        }
+
         let (cx, table) = (&mut self.cx, self.members.table());
         let before = Arc::new(resumption.local.identity());
         let reported = table.iter().map(|record| {
             let identity = if *record.name() == before.name { &before } else { record.identity() };
             last_change(identity, record.status())
         });
-        cx.outbox.assume_reported(reported);
+        if enforces_roles {
+            cx.outbox.assume_reported(self.verified_events.reported());
+        } else {
+            cx.outbox.assume_reported(reported);
+        }
 
         for saved in resumption.events.iter() {
             if let Some(event) = saved.member_event() {
@@ -208,6 +219,7 @@ impl Layer {
         }
 
         if let Some(local) = table.get(before.name.as_bytes())
+            && !enforces_roles
             && !mark::is_only_difference(&before, local.identity())
         {
             let update = MemberChange {

@@ -8,6 +8,7 @@ mod answers;
 mod filter;
 mod incoming;
 pub(super) mod outgoing;
+pub(super) mod signed;
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -221,7 +222,9 @@ impl Queries {
     ) -> Receipt {
         let is_broadcast = query.flags & FLAG_NO_BROADCAST == 0;
         let via = if is_broadcast { via } else { Delivery::Direct };
-        let admission = self.duplicates.admit(cx, cutoff.start().query, query.ltime, query.id, via);
+        // A ping needs no proof, so it must not make a signed query with its ID a duplicate.
+        let admission =
+            self.duplicates.admit(cx, cutoff.start().query, query.ltime, (query.id, query.name), via);
         if admission == Admission::Rejected {
             return Receipt { admission, must_forward: false, internal: None };
         }
@@ -356,16 +359,20 @@ pub(crate) fn log_respond_error(cx: &mut Context, kind: &str, err: RespondError)
 }
 
 /// Encodes a query of this node. Fails if it is too long.
-fn encode_query(cx: &Context, query: &serf::Query<'_>) -> Result<Zeroizing<Vec<u8>>, Failure> {
+fn encode_query(cx: &mut Context, query: &serf::Query<'_>) -> Result<Zeroizing<Vec<u8>>, Failure> {
     // The payload may contain an encryption key. A growing vector would leave copies of it in memory.
     let mut message = Zeroizing::new(Vec::with_capacity(cx.queues.room()));
     serf::put(&mut message, MessageKind::Query, |writer| query.write(writer));
 
+    let limit = cx.config().query_size_limit;
+    if message.len() > limit {
+        return Err(Failure::QueryTooLong(limit));
+    }
+
     // A query that does not fit in a datagram reaches no other node.
-    for limit in [cx.config().query_size_limit, cx.queues.room()] {
-        if message.len() > limit {
-            return Err(Failure::QueryTooLong(limit));
-        }
+    signed::sign(cx, query.name, &mut message)?;
+    if message.len() > cx.queues.room() {
+        return Err(Failure::QueryTooLong(cx.queues.room()));
     }
     Ok(message)
 }

@@ -3,14 +3,18 @@
 //! A write takes effect only after the driver has stored it. So a full disk refuses it. All writes that arrive
 //! during one write to the disk form the next batch.
 
+mod records;
+
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::mem;
 use core::time::Duration;
 
 use crate::serf::context::Context;
 use crate::serf::replication::sets::{Set, Sets};
-use crate::serf::replication::store::Usage;
+use crate::serf::replication::store::{SIGNED_MAX, Usage};
 use crate::serf::state::entry::{Entry, value_stamp};
 use crate::serf::state::error::StateError;
 use crate::serf::state::limits::{
@@ -33,6 +37,18 @@ pub(super) struct Accepted {
     pub(super) copies: usize,
     pub(super) timeout: Duration,
     pub(super) repetition: Repetition,
+    pub(super) sequel: Sequel,
+}
+
+/// What follows when the batch of a write is in effect.
+#[derive(Debug)]
+pub(super) enum Sequel {
+    /// The write ends, when it has its copies.
+    Copies,
+    /// It continues in a later batch.
+    Rest(Operation),
+    /// Its record is in effect, and the values with these keys are written anew.
+    Rewritten(Vec<Name>),
 }
 
 /// What the stamps of writes depend on.
@@ -50,6 +66,7 @@ pub(super) struct Batch {
     pub(super) values: BTreeMap<Name, Entry>,
     /// The changed parts of the state of this node, by number.
     pub(super) parts: BTreeMap<u8, MemberState>,
+    pub(super) records: Vec<Entry>,
     /// The room that the shared values take after the batch.
     usage: Usage,
     stamping: Stamping,
@@ -58,7 +75,19 @@ pub(super) struct Batch {
 impl Batch {
     pub(super) fn new(sets: &Sets, stamping: Stamping) -> Self {
         let usage = sets.store(Set::Values).usage();
-        Self { writes: Vec::new(), values: BTreeMap::new(), parts: BTreeMap::new(), usage, stamping }
+        Self {
+            writes: Vec::new(),
+            values: BTreeMap::new(),
+            parts: BTreeMap::new(),
+            records: Vec::new(),
+            usage,
+            stamping,
+        }
+    }
+
+    /// Whether further writes must wait, because their signatures would stop the node for too long.
+    pub(super) fn is_full(&self, cx: &Context) -> bool {
+        cx.verifier.is_some() && self.values.len() >= SIGNED_MAX
     }
 
     /// Checks a write, and adds it. An error changes nothing.
@@ -67,27 +96,29 @@ impl Batch {
         cx: &Context,
         sets: &Sets,
         id: CommandId,
-        write: Write,
+        mut write: Write,
     ) -> Result<(), StateError> {
-        let entry = match &write.operation {
+        let copies = write.copies();
+        let (mut entry, mut sequel) = (None, Sequel::Copies);
+
+        match mem::replace(&mut write.operation, Operation::Flush) {
             Operation::Value { key, value } => {
-                check_key(key)?;
+                check_key(&key)?;
                 let flags = if value.is_some() { write.flags } else { 0 };
-                Some(self.set_value(cx, sets, Entry::new(key.into(), 0, flags, value.clone()), &write)?)
+                entry = Some(self.set_value(cx, sets, Entry::new(key.into(), 0, flags, value), &write)?);
             }
             Operation::DeletePrefix(prefix) => {
-                self.delete_prefix(cx, sets, prefix.as_bytes());
-                None
+                let deletions = self.list_deletions(sets, prefix.as_bytes(), &writer_of(cx, &write));
+                sequel = self.delete_all(cx, sets, deletions);
             }
-            Operation::MemberState(changes) => {
-                self.change_parts(cx, sets, changes)?;
-                None
-            }
-            Operation::Flush => None,
-        };
+            Operation::Deletions(deletions) => sequel = self.delete_all(cx, sets, deletions),
+            Operation::Record(record) => sequel = self.continue_record(cx, sets, record),
+            Operation::MemberState(changes) => self.change_parts(cx, sets, &changes)?,
+            Operation::Flush => {}
+        }
 
-        let repetition = write.repetition;
-        self.writes.push(Accepted { id, entry, copies: write.copies(), timeout: write.timeout, repetition });
+        let Write { timeout, repetition, .. } = write;
+        self.writes.push(Accepted { id, entry, copies, timeout, repetition, sequel });
         Ok(())
     }
 
@@ -135,7 +166,7 @@ impl Batch {
         // A repetition does not undo a later write of this node.
         if let Some(previous) = previous
             && write.repetition.count > 0
-            && previous.writer == *cx.name()
+            && previous.is_written_by(cx.name())
             && previous.stamp > write.repetition.stamp
             && previous.stamp != write.repetition.above
         {
@@ -146,22 +177,35 @@ impl Batch {
         let entry = match previous {
             // A repeated deletion keeps the origin of the first, which has removed the value.
             Some(previous) if previous.value.is_none() && entry.value.is_none() => previous.clone(),
-            _ => entry.with_origin(cx.name().clone(), self.stamping.date),
+            _ => entry.with_origin(writer_of(cx, write), self.stamping.date),
         };
-        Ok(self.insert(sets, entry, write.repetition.above))
+        Ok(self.stamp_and_insert(cx, sets, entry, write.repetition.above))
     }
 
-    fn insert(&mut self, sets: &Sets, mut entry: Entry, above: u64) -> Entry {
+    fn stamp_and_insert(&mut self, cx: &Context, sets: &Sets, mut entry: Entry, above: u64) -> Entry {
         let previous = self.current(sets, &entry.key);
         let above = previous.map_or(0, |previous| previous.stamp).max(above).max(self.stamping.floor);
         entry.stamp = value_stamp(self.stamping.date, above);
 
-        self.usage = self.usage.after(previous, Some(&entry));
+        // A renewed deletion may have another writer, for which this node cannot sign.
+        if cx.verifier.is_some() && !entry.is_written_by(cx.name()) {
+            entry.writer = cx.name().clone();
+        }
+        self.insert(cx, sets, entry)
+    }
+
+    /// Signs an entry, and adds it.
+    fn insert(&mut self, cx: &Context, sets: &Sets, mut entry: Entry) -> Entry {
+        entry.proof =
+            cx.verifier.as_ref().map(|verifier| verifier.sign_entry(Set::Values as u8, &entry, &[]));
+
+        self.usage = self.usage.after(self.current(sets, &entry.key), Some(&entry));
         self.values.insert(entry.key.clone(), entry.clone());
         entry
     }
 
-    fn delete_prefix(&mut self, cx: &Context, sets: &Sets, prefix: &[u8]) {
+    /// The deletions for a prefix, each with the stamp of the entry that it replaces.
+    fn list_deletions(&self, sets: &Sets, prefix: &[u8], writer: &Name) -> Vec<Entry> {
         let written = self.values.values().filter(|entry| entry.key.as_bytes().starts_with(prefix));
         let stored =
             sets.store(Set::Values).with_prefix(prefix).filter(|entry| !self.values.contains_key(&entry.key));
@@ -169,17 +213,35 @@ impl Batch {
             written.chain(stored).partition(|entry| entry.value.is_some());
 
         let deletion = |entry: &Entry| {
-            Entry::new(entry.key.clone(), 0, 0, None).with_origin(cx.name().clone(), self.stamping.date)
+            Entry::new(entry.key.clone(), entry.stamp, 0, None)
+                .with_origin(writer.clone(), self.stamping.date)
         };
         let mut deletions: Vec<Entry> = live.into_iter().map(deletion).collect();
         if deleted.len() <= RENEWED_MAX {
             // They keep their origin too, so undoing this deletion does not bring their keys back.
             deletions.extend(deleted.into_iter().cloned());
         }
+        deletions
+    }
 
-        for entry in deletions {
-            self.insert(sets, entry, 0);
+    /// Adds deletions until the batch is full. A key that was written since they were listed stays.
+    fn delete_all(&mut self, cx: &Context, sets: &Sets, mut deletions: Vec<Entry>) -> Sequel {
+        while !self.is_full(cx)
+            && let Some(deletion) = deletions.pop()
+        {
+            if self.current(sets, &deletion.key).is_some_and(|current| current.stamp == deletion.stamp) {
+                self.stamp_and_insert(cx, sets, deletion, 0);
+            }
         }
+
+        if deletions.is_empty() { Sequel::Copies } else { Sequel::Rest(Operation::Deletions(deletions)) }
+    }
+}
+
+fn writer_of(cx: &Context, write: &Write) -> Name {
+    match &write.client {
+        Some(client) => format!("{} {client}", cx.name()).into(),
+        None => cx.name().clone(),
     }
 }
 

@@ -46,7 +46,7 @@ pub(crate) enum Cluster {
 /// The progress of this node's catching up.
 #[derive(Debug, Default)]
 pub(super) struct CatchUp {
-    is_caught_up: [bool; 3],
+    is_caught_up: [bool; 4],
     /// Whether the node has had all values of its cluster at an earlier time.
     was_complete: bool,
     /// Whether an operator has given up the silent members and seeds.
@@ -55,7 +55,7 @@ pub(super) struct CatchUp {
     given_up: BTreeSet<Name>,
     /// For each set, the peers that had not caught up either, and whose entries this node has. Each has the size of
     /// the cluster that it knows of: a new node lacks that.
-    consulted: [BTreeMap<Name, usize>; 3],
+    consulted: [BTreeMap<Name, usize>; 4],
     /// The members and seeds that this node knew of in its last round.
     size: Option<usize>,
     rounds: u32,
@@ -65,13 +65,14 @@ pub(super) struct CatchUp {
 impl CatchUp {
     /// Whether this node has caught up with a cluster. That lasts until it stops.
     pub(super) fn is_caught_up(&self, set: Set) -> bool {
-        self.is_caught_up[set as usize]
+        // Records have no wait of their own: a peer with other records is no source for the other sets.
+        set == Set::Records || self.is_caught_up[set as usize]
     }
 
     /// Whether the entries of a set may be read.
     pub(super) fn is_readable(&self, set: Set) -> bool {
         match set {
-            Set::Values => self.is_caught_up(set) || self.was_complete,
+            Set::Values | Set::Records => self.is_caught_up(set) || self.was_complete,
             Set::MemberStates | Set::Parts => {
                 self.is_caught_up(Set::MemberStates) && self.is_caught_up(Set::Parts)
             }

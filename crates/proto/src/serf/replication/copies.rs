@@ -5,7 +5,7 @@
 //! after the write may be a reaction to it, and stays.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
@@ -70,7 +70,7 @@ impl Copies {
 
     /// Completes a write that is in effect, at once or when it has its copies.
     pub(super) fn complete(&mut self, cx: &mut Context, write: Accepted) {
-        let Accepted { id: command, entry, copies: wanted, timeout, repetition } = write;
+        let Accepted { id: command, entry, copies: wanted, timeout, repetition, .. } = write;
         let (Some(entry), 2..) = (entry, wanted) else { return cx.complete(command, Outcome::Ok) };
 
         let id = cx.rng.next_u64();
@@ -142,12 +142,19 @@ impl Copies {
     fn repeat(&mut self, cx: &Context, id: u64, latest: Entry, above: u64) {
         let Some(waiting) = self.remove(id) else { return };
 
+        let client = latest
+            .writer
+            .as_bytes()
+            .get(cx.name().as_bytes().len() + 1..)
+            .filter(|_| latest.is_written_by(cx.name()));
+        let client = client.map(|client| String::from_utf8_lossy(client).into_owned());
         let Entry { key, stamp, flags, value, .. } = latest;
         let mut write = Write::new(Operation::Value { key: key.to_string(), value })
             .with_flags(flags)
             .with_copies(waiting.wanted)
             .with_timeout(waiting.end.since(cx.now()))
             .restoring();
+        write.client = client;
         write.repetition =
             Repetition { count: waiting.repetitions + 1, began: Some(waiting.began), stamp, above };
         self.repeated.push((waiting.command, write));

@@ -74,7 +74,7 @@ impl Fetches {
             let mut keys: BTreeMap<Name, Wanted> =
                 of_holder.map(|((_, key), wanted)| (key, wanted)).collect();
             keys.retain(|key, wanted| {
-                sets.store(set).get(key.as_bytes()).is_none_or(|stored| stored.stamp < wanted.stamp)
+                sets.rival(set, key.as_bytes()).is_none_or(|stored| stored.stamp < wanted.stamp)
             });
 
             if let Some(peer) = extension::reader(cx, table, holder.as_bytes())

@@ -10,6 +10,7 @@ use crate::serf::replication::sets::Set;
 use crate::serf::state::entry::Entry;
 use crate::serf::state::limits::WRITER_MAX;
 use crate::serf::state::member_state::Change;
+use crate::serf::trust::Proof;
 use crate::wire::value::messages;
 use crate::wire::{List, Value};
 
@@ -23,6 +24,7 @@ messages! {
         pub(super) values: u64 = V if is_set,
         pub(super) member_states: u64 = M if is_set,
         pub(super) parts: u64 = X if is_set,
+        pub(super) records: u64 = Y if is_set,
         /// One bit for each set with which the sender has not caught up. Such a sender always gets a reply.
         pub(super) behind: u8 = B if is_set,
         pub(super) is_reply: bool = R if is_set,
@@ -51,6 +53,7 @@ messages! {
         pub(super) writer: &'a [u8] = W if is_set,
         /// The date of the write, unless it is the stamp.
         pub(super) time: u64 = A if is_set,
+        pub(super) proof: &'a [u8] = P if is_set,
     }
 
     /// The confirmation of a copy, with the version that the sender has stored. Version 0.1 sends `true` instead.
@@ -82,6 +85,8 @@ messages! {
         pub(super) stamp: u64 = T,
         /// Only the key, the value and the deletion of each are used.
         pub(super) changes: List<'a, WireEntry<'a>> = C,
+        /// The proof of the result.
+        pub(super) proof: &'a [u8] = S if is_set,
     }
 
     /// The sender has an entry that does not fit into a datagram.
@@ -129,6 +134,7 @@ impl Digests {
             Set::Values => self.values,
             Set::MemberStates => self.member_states,
             Set::Parts => self.parts,
+            Set::Records => self.records,
         }
     }
 
@@ -139,7 +145,7 @@ impl Digests {
 
 impl<'a> WireEntry<'a> {
     pub(super) fn of(entry: &'a Entry) -> Self {
-        let Entry { key, stamp, flags, value, writer, time } = entry;
+        let Entry { key, stamp, flags, value, writer, time, proof } = entry;
         Self {
             key: key.as_bytes(),
             stamp: *stamp,
@@ -148,15 +154,17 @@ impl<'a> WireEntry<'a> {
             is_deleted: value.is_none(),
             writer: writer.as_bytes(),
             time: if time == stamp { 0 } else { *time },
+            proof: proof.as_ref().map_or(&[], Proof::as_bytes),
         }
     }
 
     /// Whether this is the stored entry, or an older one. Gossip repeats each entry, so this needs no memory.
     pub(super) fn is_repetition(&self, stored: &Entry) -> bool {
-        let content = (self.flags, self.is_deleted, self.value);
-        self.stamp < stored.stamp
-            || (self.stamp == stored.stamp
-                && content == (stored.flags, stored.value.is_none(), stored.bytes()))
+        let has_content = (self.flags, self.is_deleted, self.value)
+            == (stored.flags, stored.value.is_none(), stored.bytes());
+        let has_proof =
+            self.proof.is_empty() || Some(self.proof) == stored.proof.as_ref().map(Proof::as_bytes);
+        self.stamp < stored.stamp || (self.stamp == stored.stamp && has_content && has_proof)
     }
 
     /// The entry shares the name of its writer with the member list.
@@ -165,7 +173,8 @@ impl<'a> WireEntry<'a> {
         let writer = &self.writer[..self.writer.len().min(WRITER_MAX)];
         let writer = table.get(writer).map_or_else(|| writer.into(), |record| record.name().clone());
         let time = if self.time == 0 { self.stamp } else { self.time };
-        Entry::new(self.key.into(), self.stamp, self.flags, value).with_origin(writer, time)
+        let entry = Entry::new(self.key.into(), self.stamp, self.flags, value).with_origin(writer, time);
+        Entry { proof: Proof::from_bytes(self.proof), ..entry }
     }
 
     pub(super) fn of_change((key, value): Change<'a>) -> Self {
@@ -188,7 +197,7 @@ impl<'a> WireEntry<'a> {
 pub(super) fn encode<'a>(cx: &Context, kind: Kind, id: u64, set: Set, body: &impl Value<'a>) -> Vec<u8> {
     match set {
         Set::Values => encode_for_path(cx, kind, id, false, body),
-        Set::MemberStates | Set::Parts => extension::encode(cx, kind, id, set as u8, body),
+        Set::MemberStates | Set::Parts | Set::Records => extension::encode(cx, kind, id, set as u8, body),
     }
 }
 

@@ -8,6 +8,7 @@ use crate::serf::replication::messages::{Notice, Step, WireEntry, encode};
 use crate::serf::replication::sets::Set;
 use crate::serf::state::entry::Entry;
 use crate::serf::state::member_state::MemberState;
+use crate::serf::trust::Proof;
 use crate::swim::{Name, Readers};
 use crate::wire::List;
 
@@ -33,7 +34,7 @@ pub(super) fn spread(cx: &mut Context, set: Set, entry: &Entry, previous: Option
 }
 
 fn gossip(cx: &mut Context, set: Set, subject: Option<Name>, message: Vec<u8>) {
-    let readers = if set == Set::Parts { Readers::OfParts } else { Readers::OfState };
+    let readers = if matches!(set, Set::Parts | Set::Records) { Readers::OfParts } else { Readers::OfState };
     cx.gossip_state(StateGossip { readers, subject, message });
 }
 
@@ -47,6 +48,7 @@ fn encode_step(cx: &Context, set: Set, entry: &Entry, previous: &Entry) -> Vec<u
         previous: previous.stamp,
         stamp: entry.stamp,
         changes: List::of(&changes),
+        proof: entry.proof.as_ref().map_or(&[], Proof::as_bytes),
     };
     encode(cx, Kind::Step, 0, set, &step)
 }
@@ -56,7 +58,8 @@ pub(super) fn apply_step(previous: &Entry, step: &Step<'_>) -> Option<Entry> {
     let changes: Option<Vec<_>> = step.changes.iter().map(WireEntry::to_change).collect();
     let before = MemberState::of(previous.value.as_ref());
     let after = before.changed(changes?).ok()?;
-    Some(Entry::new(previous.key.clone(), step.stamp, 0, Some(after.to_shared())))
+    let entry = Entry::new(previous.key.clone(), step.stamp, 0, Some(after.to_shared()));
+    Some(Entry { proof: Proof::from_bytes(step.proof), ..entry })
 }
 
 /// A newer message about a key replaces the queued one.

@@ -1,22 +1,23 @@
 //! [`Replica`]: the coordinator of the replicated state of one node.
 //!
 //! This file has its reads, writes and deadlines. `receive` handles messages, `upkeep` the decisions about the whole
-//! store, and `restarts` what a node passes to its successor.
+//! store, `trust` the records, and `restarts` what a node passes to its successor.
 
 mod receive;
 mod restarts;
+mod trust;
 mod upkeep;
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::serf::command::Failure;
+use crate::serf::command::{Failure, Outcome};
 use crate::serf::context::Context;
 use crate::serf::extension::{self, Kind};
 use crate::serf::mark;
 use crate::serf::member::{NodeState, Status};
 use crate::serf::members::table::Table;
-use crate::serf::replication::batch::{Batch, Stamping};
+use crate::serf::replication::batch::{Accepted, Batch, Sequel, Stamping};
 use crate::serf::replication::catch_up::CatchUp;
 pub(crate) use crate::serf::replication::catch_up::{Cluster, Unlisted};
 use crate::serf::replication::clocks::{Clocks, SURVEYED};
@@ -52,7 +53,7 @@ const INFORMED_PEERS: usize = 2;
 pub(crate) struct Replica {
     sets: Sets,
     catch_up: CatchUp,
-    repairs: [Repairs; 3],
+    repairs: [Repairs; 4],
     fetches: Fetches,
     writer: Writer,
     copies: Copies,
@@ -64,6 +65,7 @@ pub(crate) struct Replica {
     reviews: upkeep::Reviews,
     /// Whether the disk is known to lack values. Even a node without a cluster then needs a peer or an operator.
     has_gaps: bool,
+    record_news: trust::RecordNews,
 }
 
 // Reading
@@ -71,7 +73,7 @@ impl Replica {
     /// Continues from the content of the disk, if the node has one.
     pub(crate) fn new(cx: &mut Context, stored: Option<Stored>) -> Self {
         let writer = Writer::new(stored.as_ref().map(Storage::new));
-        let stored = stored.unwrap_or_default();
+        let mut stored = stored.unwrap_or_default();
         // A disk of version 0.1 has no lineage, and may have values of any age.
         let lineage = stored
             .lineage
@@ -91,9 +93,12 @@ impl Replica {
             brought: upkeep::Brought::default(),
             reviews: upkeep::Reviews::default(),
             has_gaps: stored.is_damaged || !(stored.is_complete || stored.values.is_empty()),
+            record_news: trust::RecordNews::default(),
         };
 
+        replica.restore_records(cx, stored.records, &mut stored.values);
         replica.sets.restore_values(stored.history, stored.values);
+        replica.review_values(cx);
         replica.kinship.name_cluster(cx, replica.sets.store(Set::Values));
         if stored.has_moved {
             replica.kinship.settle(cx);
@@ -185,6 +190,9 @@ impl Replica {
         if let Err(error) = self.check_write(cx, table, cluster, &write) {
             return cx.fail(id, Failure::State(error));
         }
+        if let Err(error) = self.authorize_write(cx, &write) {
+            return cx.fail(id, Failure::Trust(error));
+        }
         if matches!(write.operation, Operation::Flush) {
             return self.handover.begin_flush(
                 cx,
@@ -218,6 +226,10 @@ impl Replica {
         }
         if write.reads_values() {
             self.check_caught_up(cx, table, cluster, Set::Values)?;
+            // The values of a disk may be old, and a record would drop the newer ones.
+            if matches!(write.operation, Operation::Record(_)) && !self.is_confirmed(cluster) {
+                return Err(StateError::NotCaughtUp);
+            }
         }
         let has_many_flushes =
             matches!(write.operation, Operation::Flush) && self.handover.flushes() >= FLUSHES_MAX;
@@ -241,7 +253,8 @@ impl Replica {
     }
 
     fn stamping(&self, cx: &Context) -> Stamping {
-        Stamping { date: self.clocks.date(cx.now()), floor: self.effective_floor() }
+        let collected = cx.verifier.as_ref().map_or(0, |verifier| verifier.records.floor);
+        Stamping { date: self.clocks.date(cx.now()), floor: self.effective_floor().max(collected) }
     }
 
     fn standing(&self, cluster: Cluster) -> Standing {
@@ -277,9 +290,20 @@ impl Replica {
             self.spread_stored(cx, set, &key, previous.as_ref());
         }
 
+        for record in batch.records {
+            self.add_own_record(cx, record);
+        }
         for write in batch.writes {
-            cx.stats.state_writes += u64::from(write.repetition.count == 0);
-            self.copies.complete(cx, write);
+            match write {
+                Accepted { id, sequel: Sequel::Rest(rest), .. } => self.writer.push(id, Write::new(rest)),
+                Accepted { id, sequel: Sequel::Rewritten(keys), .. } => {
+                    cx.complete(id, Outcome::Rewritten(keys))
+                }
+                write => {
+                    cx.stats.state_writes += u64::from(write.repetition.count == 0);
+                    self.copies.complete(cx, write);
+                }
+            }
         }
         for entry in batch.values.values() {
             self.copies.record_own_write(entry);
@@ -437,6 +461,7 @@ impl Replica {
             values: self.digest(Set::Values),
             member_states: self.digest(Set::MemberStates),
             parts: self.digest(Set::Parts),
+            records: self.digest(Set::Records),
             behind: self.catch_up.behind(),
             date: self.clocks.own_date(cx.now()),
             is_partial: self.kinship.floor() > 0 && !self.catch_up.is_readable(Set::Values),
@@ -480,6 +505,7 @@ impl Replica {
             self.catch_up(cx, table, cluster, unlisted);
         }
         self.kinship.set_caught_up(cx, self.catch_up.is_caught_up(Set::Values));
+        self.drop_invalid_values(cx);
         if self.clocks.take_survey() {
             for record in extension::readers(cx, table).take(SURVEYED) {
                 self.ask_for_date(cx, table, record.name());
@@ -547,11 +573,14 @@ impl Replica {
     }
 
     pub(crate) fn next_deadline(&self, now: Instant) -> Option<Instant> {
-        let [values, member_states, parts] = &self.repairs;
+        let [values, member_states, parts, records] = &self.repairs;
         let deadlines = [
             values.due(),
             member_states.due(),
             parts.due(),
+            records.due(),
+            self.sets.next_drop(),
+            self.writer.next_batch(now),
             self.fetches.next_deadline(now),
             self.catch_up.next_round(),
             self.writer.due(),

@@ -2,6 +2,7 @@
 
 use crate::serf::mark;
 use crate::serf::members::table::Record;
+use crate::serf::trust::record::RECORD_SET;
 
 /// A set of entries. Each has its own digest and its own repairs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -10,14 +11,20 @@ pub(crate) enum Set {
     MemberStates = 1,
     /// The further parts of member states.
     Parts = 2,
+    /// What the admin key has signed. Only nodes with a credential have it.
+    Records = RECORD_SET as isize,
 }
 
 impl Set {
-    pub(super) const ALL: [Self; 3] = [Self::Values, Self::MemberStates, Self::Parts];
+    pub(super) const ALL: [Self; 4] = [Self::Values, Self::MemberStates, Self::Parts, Self::Records];
 
     /// Whether a member has this set. Version 0.1 would log each message about parts.
     pub(super) fn is_kept_by(self, member: &Record) -> bool {
         let meta = &member.identity().meta;
-        if self == Self::Parts { mark::has_parts(meta) } else { mark::has_state(meta) }
+        match self {
+            Self::Values | Self::MemberStates => mark::has_state(meta),
+            Self::Parts => mark::has_parts(meta),
+            Self::Records => mark::has_records(meta),
+        }
     }
 }

@@ -2,9 +2,13 @@
 //!
 //! Each part of the state of a member is one entry, whose value is a whole [`MemberState`].
 
+mod signed;
+
 use alloc::vec::Vec;
 use core::fmt;
 
+pub(super) use self::signed::admits_value;
+use self::signed::sign_part;
 use crate::serf::context::Context;
 use crate::serf::event::Event;
 use crate::serf::members::table::Table;
@@ -15,11 +19,12 @@ use crate::serf::replication::store::Store;
 use crate::serf::state::History;
 use crate::serf::state::entry::{Entry, is_plausible, next_stamp};
 use crate::serf::state::limits::{
-    CEILING_FACTOR, DELETION_BYTES_MAX, DELETIONS_MAX, MEMBER_STATES_BYTES_MAX, SHARED_BYTES_MAX,
+    CEILING_FACTOR, DELETION_BYTES_MAX, DELETIONS_MAX, KEY_MAX, MEMBER_STATES_BYTES_MAX, SHARED_BYTES_MAX,
     SHARED_KEYS_MAX, VALUE_MAX,
 };
 use crate::serf::state::member_state::{self, MemberState, check_key};
-use crate::swim::{LoggedName, Name, Severity, Topic};
+use crate::serf::trust::record::RECORD_MAX;
+use crate::swim::{Host, LoggedName, Name, Severity, TimeMap, Topic};
 
 /// What the entry of a peer has done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,10 +44,14 @@ pub(super) enum Merged {
 /// The shared values, and the states of the members. The state of a member that is gone is hidden.
 #[derive(Debug, Default)]
 pub(super) struct Sets {
-    stores: [Store; 3],
+    stores: [Store; 4],
     part_lists: PartLists,
     history: History,
     arrivals: Arrivals,
+    /// The shared values that the records do not allow, by the time of their removal. They are readable, but hidden.
+    invalid: TimeMap<Name>,
+    /// For a node that enforces roles: the members whose verification may have changed.
+    changed_owners: Vec<Name>,
 }
 
 impl Sets {
@@ -77,13 +86,19 @@ impl Sets {
         MemberState::of(self.store(set).get(key).and_then(|entry| entry.value.as_ref()))
     }
 
-    /// Merges an entry of a peer, which supersedes the `stored` one of its key.
+    /// The entry that another one of this key must supersede. An invalid value loses against each valid one.
+    pub(super) fn rival(&self, set: Set, key: &[u8]) -> Option<&Entry> {
+        self.store(set).get(key).filter(|_| set != Set::Values || self.invalid.get(key).is_none())
+    }
+
+    /// Merges an entry from the host `source`, which supersedes its [rival](Sets::rival).
     pub(super) fn merge(
         &mut self,
         cx: &mut Context,
         table: &Table,
+        source: &Host,
         set: Set,
-        entry: Entry,
+        mut entry: Entry,
         stored: Option<&Entry>,
     ) -> Merged {
         let owner = owner_of(set, entry.key.as_bytes()).map(|(owner, _)| Name::from(owner));
@@ -95,7 +110,12 @@ impl Sets {
             return Merged::Refused;
         }
 
+        if cx.verifier.is_some() && !self.admit(cx, source, set, &mut entry) {
+            return Merged::Refused;
+        }
+
         match owner {
+            None if set == Set::Records => self.insert_record(cx, entry),
             None => self.insert_value(cx, entry),
             Some(owner) if cx.is_me(owner.as_bytes()) => return self.refute(cx, set, entry),
             Some(owner) => self.insert_part(cx, set, &owner, entry, table.is_present(owner.as_bytes())),
@@ -122,6 +142,8 @@ impl Sets {
         let exceeds = |before: usize, after: usize, max: usize| after > before.max(CEILING_FACTOR * max);
         let is_full = match (set, &entry.value) {
             (Set::MemberStates | Set::Parts, _) => after.bytes > before.bytes.max(MEMBER_STATES_BYTES_MAX),
+            // Only the admin key adds them.
+            (Set::Records, _) => false,
             (Set::Values, Some(_)) => {
                 exceeds(before.keys, after.keys, SHARED_KEYS_MAX)
                     || exceeds(before.bytes, after.bytes, SHARED_BYTES_MAX)
@@ -143,7 +165,8 @@ impl Sets {
 
         let value = Some(self.part_at(set, claimed.key.as_bytes()).to_shared());
         let stamp = next_stamp(cx.now(), Some(&claimed));
-        self.insert_part(cx, set, &cx.name().clone(), Entry::new(claimed.key, stamp, 0, value), true);
+        let entry = sign_part(cx, set, Entry::new(claimed.key, stamp, 0, value));
+        self.insert_part(cx, set, &cx.name().clone(), entry, true);
         Merged::Refuted
     }
 
@@ -175,6 +198,7 @@ impl Sets {
         let mut dropped = Vec::new();
         for key in keys {
             let Some(entry) = self.store_mut(Set::Values).remove(key) else { continue };
+            self.invalid.remove(key);
             if entry.value.is_none() {
                 cx.stats.deletions_forgotten += 1;
                 if self.history.of(key).next().is_some() {
@@ -203,7 +227,8 @@ impl Sets {
         let Some(owner) = owner_of(set, entry.key.as_bytes()).map(|(owner, _)| Name::from(owner)) else {
             return;
         };
-        if is_owner(table, set, &owner) && is_valid(set, &entry) {
+        let is_admitted = cx.is_me(owner.as_bytes()) || signed::admits_part(cx, owner.as_bytes(), &entry);
+        if is_admitted && is_owner(table, set, &owner) && is_valid(set, &entry) {
             self.insert_part(cx, set, &owner, entry, table.is_present(owner.as_bytes()));
         }
     }
@@ -220,13 +245,17 @@ impl Sets {
 
         let previous = self.store(set).get(key.as_bytes()).cloned();
         let stamp = next_stamp(cx.now(), previous.as_ref());
-        self.insert_part(cx, set, &name, Entry::new(key, stamp, 0, Some(part.to_shared())), true);
+        let entry = sign_part(cx, set, Entry::new(key, stamp, 0, Some(part.to_shared())));
+        self.insert_part(cx, set, &name, entry, true);
         previous
     }
 
     fn insert_value(&mut self, cx: &mut Context, entry: Entry) {
         self.arrivals.record(cx.now(), &entry);
         let old = self.store_mut(Set::Values).insert(entry.clone());
+        if cx.verifier.is_some() {
+            self.review_value(cx, &entry);
+        }
         let has_changed =
             old.as_ref().map_or_else(|| entry.value.is_some(), |old| !old.has_content_of(&entry));
         if has_changed {
@@ -240,6 +269,9 @@ impl Sets {
     fn insert_part(&mut self, cx: &mut Context, set: Set, owner: &Name, entry: Entry, is_visible: bool) {
         let key = entry.key.clone();
         let has_changed = self.part_at(set, key.as_bytes()).as_bytes() != entry.bytes();
+        if set == Set::MemberStates && cx.enforces_roles() {
+            self.record_announcement(cx, &entry);
+        }
         if let Some((_, number @ 1..)) = owner_of(set, key.as_bytes()) {
             self.part_lists.set(owner, number, MemberState::of(entry.value.as_ref()));
         }
@@ -278,6 +310,9 @@ impl Sets {
         if has_changed {
             cx.outbox.push(Event::MemberStateChanged(name.clone()));
         }
+        if cx.enforces_roles() {
+            self.changed_owners.push(name.clone());
+        }
     }
 
     /// Returns whether the entry of this key has appeared or disappeared.
@@ -305,8 +340,10 @@ pub(super) fn is_valid(set: Set, entry: &Entry) -> bool {
     match set {
         Set::Values => {
             let has_valid_key = str::from_utf8(entry.key.as_bytes()).is_ok_and(|key| check_key(key).is_ok());
-            has_valid_key && entry.bytes().len() <= VALUE_MAX
+            let has_attachment = entry.proof.as_ref().is_some_and(|proof| !proof.attachment().is_empty());
+            has_valid_key && entry.bytes().len() <= VALUE_MAX && !has_attachment
         }
+        Set::Records => entry.size() <= RECORD_MAX + KEY_MAX,
         Set::MemberStates | Set::Parts => {
             owner_of(set, entry.key.as_bytes()).is_some()
                 && entry.value.as_deref().is_some_and(member_state::is_valid)

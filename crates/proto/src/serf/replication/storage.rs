@@ -36,6 +36,8 @@ pub(super) struct Storage {
     replaced_bytes: usize,
     /// `Some` if the disk has entries that the node has removed, with the values among them.
     dropped: Option<Vec<Entry>>,
+    /// Whether the disk may lack records. They are few, so an addition has all of them.
+    lacks_records: bool,
     writing: Option<RunningWrite>,
     is_complete: bool,
     lineage: Lineage,
@@ -49,6 +51,7 @@ struct RunningWrite {
     /// Sorted.
     keys: Vec<Name>,
     dropped: Option<Vec<Entry>>,
+    has_records: bool,
     is_complete: bool,
     lineage: Option<Lineage>,
 }
@@ -95,6 +98,12 @@ impl Storage {
         self.hurry(now);
     }
 
+    /// Lets the next write have the records, at once: a revocation must survive a crash.
+    pub(super) fn mark_records(&mut self, now: Instant) {
+        self.lacks_records = true;
+        self.hurry(now);
+    }
+
     /// Lets the next write begin at once, because a peer waits for it.
     pub(super) fn hurry(&mut self, now: Instant) {
         self.due = Some(now);
@@ -129,24 +138,33 @@ impl Storage {
         addition.is_complete |= standing.is_complete && !own.values.is_empty() && self.dirty.is_empty();
         addition.values.extend(own.values);
         addition.member_state = own.member_state;
+        addition.records.extend(own.records);
 
         if self.dirty.is_empty() {
             self.due = None;
         }
         let Stored { is_complete, lineage, .. } = addition;
-        self.writing = Some(RunningWrite { keys, dropped, is_complete, lineage });
+        self.writing = Some(RunningWrite {
+            keys,
+            dropped,
+            has_records: !addition.records.is_empty(),
+            is_complete,
+            lineage,
+        });
         addition
     }
 
     /// Takes all that the disk may lack, also the content of a running write. `None` if there is nothing.
     pub(super) fn last_write(&mut self, sets: &Sets, own: &[Entry], standing: Standing) -> Option<Stored> {
-        if self.dirty.is_empty() && self.dropped.is_none() && self.changed_lineage(standing).is_none() {
+        let lacks_entries = !self.dirty.is_empty() || self.lacks_records;
+        if !lacks_entries && self.dropped.is_none() && self.changed_lineage(standing).is_none() {
             return None;
         }
 
         self.due = None;
         let keys: Vec<Name> = self.lacking().cloned().collect();
         self.dirty.clear();
+        self.lacks_records |= self.writing.as_ref().is_some_and(|write| write.has_records);
         // If a running replacement fails, the disk must not get its floor alone.
         let is_replacing = self.writing.as_ref().is_some_and(|write| write.dropped.is_some());
         let dropped = self.dropped.take().or_else(|| is_replacing.then(Vec::new));
@@ -174,6 +192,9 @@ impl Storage {
             ..Stored::default()
         };
         self.replaced_bytes = 0;
+        if mem::take(&mut self.lacks_records) || dropped.is_some() {
+            addition.records = sets.store(Set::Records).with_prefix(b"").cloned().collect();
+        }
 
         let Some(dropped) = dropped else {
             addition.values.extend(keys.iter().filter_map(|key| store.get(key.as_bytes())).cloned());
@@ -198,6 +219,7 @@ impl Storage {
         }
 
         self.dirty.extend(write.keys);
+        self.lacks_records |= write.has_records;
         if let Some(dropped) = write.dropped {
             self.dropped.get_or_insert_default().splice(..0, dropped);
         }

@@ -10,6 +10,9 @@ use crate::swim::Name;
 
 /// Most entries in a page. A node merges them in a few milliseconds.
 pub(super) const PAGE_ENTRIES: usize = 1024;
+/// Most entries that a node verifies or signs in one step. That takes a few milliseconds too.
+pub(super) const SIGNED_MAX: usize = 64;
+
 /// A page ends with the entry that exceeds this many bytes.
 const PAGE_BYTES: usize = 256 << 10;
 /// Most entries that one request compares.
@@ -127,12 +130,12 @@ impl Store {
     }
 
     /// The visible entries in the spans whose hashes are not `known`. That list must be sorted.
-    pub(super) fn page(&self, spans: &[Span], known: &[u64]) -> Page<'_> {
+    pub(super) fn page(&self, spans: &[Span], known: &[u64], entries_max: usize) -> Page<'_> {
         let mut page = Page::default();
         let mut bytes = 0;
 
         for (compared, indexed) in spans.iter().flat_map(|span| self.index.within(*span)).enumerate() {
-            if compared >= COMPARED_MAX || page.entries.len() >= PAGE_ENTRIES || bytes >= PAGE_BYTES {
+            if compared >= COMPARED_MAX || page.entries.len() >= entries_max || bytes >= PAGE_BYTES {
                 page.next = Some(indexed.position);
                 break;
             }

@@ -1,10 +1,9 @@
 //! Passes the writes of this node, and the entries of peers, to the driver's disk.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::mem;
 use core::time::Duration;
 
 use crate::serf::command::Failure;
@@ -26,12 +25,14 @@ use crate::swim::{CommandId, Instant, Name, Peer};
 /// Most confirmations of copies that wait for the disk. A writer asks another member if one is dropped.
 const CONFIRMATIONS_MAX: usize = 1024;
 
+const BATCH_PAUSE: Duration = Duration::from_micros(100);
+
 /// The writes that are not in effect yet.
 #[derive(Debug)]
 pub(super) struct Writer {
     /// `None` without a disk.
     storage: Option<Storage>,
-    waiting: Vec<(CommandId, Write)>,
+    waiting: VecDeque<(CommandId, Write)>,
     /// The writes of this node that the driver is storing.
     storing: Option<Batch>,
     confirmations: Vec<Confirmation>,
@@ -50,7 +51,7 @@ pub(super) struct Confirmation {
 
 impl Writer {
     pub(super) fn new(storage: Option<Storage>) -> Self {
-        Self { storage, waiting: Vec::new(), storing: None, confirmations: Vec::new() }
+        Self { storage, waiting: VecDeque::new(), storing: None, confirmations: Vec::new() }
     }
 
     pub(super) fn has_disk(&self) -> bool {
@@ -63,7 +64,7 @@ impl Writer {
     }
 
     pub(super) fn push(&mut self, id: CommandId, write: Write) {
-        self.waiting.push((id, write));
+        self.waiting.push_back((id, write));
     }
 
     /// Whether all writes of this node are in effect, or have failed.
@@ -85,6 +86,13 @@ impl Writer {
     pub(super) fn mark_dirty(&mut self, now: Instant, key: Name, old: Option<Entry>) {
         if let Some(storage) = &mut self.storage {
             storage.mark_dirty(now, key, old);
+        }
+    }
+
+    /// Records that the node has a new record.
+    pub(super) fn mark_records(&mut self, now: Instant) {
+        if let Some(storage) = &mut self.storage {
+            storage.mark_records(now);
         }
     }
 
@@ -123,6 +131,11 @@ impl Writer {
         self.storage.as_ref()?.due()
     }
 
+    /// When the writes continue that the last batch had no room for. The node handles other input before.
+    pub(super) fn next_batch(&self, now: Instant) -> Option<Instant> {
+        (!self.waiting.is_empty() && self.storing.is_none()).then(|| now + BATCH_PAUSE)
+    }
+
     /// Checks the waiting writes, and requests a write to the disk if one is due. Returns the batch if it needs none.
     pub(super) fn advance(
         &mut self,
@@ -142,15 +155,21 @@ impl Writer {
         }
 
         let mut batch = Batch::new(sets, stamping);
-        for (id, write) in mem::take(&mut self.waiting) {
+        while !batch.is_full(cx)
+            && let Some((id, write)) = self.waiting.pop_front()
+        {
             if let Err(error) = batch.add(cx, sets, id, write) {
                 cx.fail(id, Failure::State(error));
             }
+        }
+        if self.waiting.is_empty() {
+            self.waiting.shrink_to_fit();
         }
         let Some(storage) = &mut self.storage else { return Some(batch) };
 
         let mut addition = Stored { member_state: batch.parts.get(&0).cloned(), ..Stored::default() };
         addition.values.extend(batch.values.values().cloned());
+        addition.records.clone_from(&batch.records);
         if addition == Stored::default() && !cx.is_due(storage.due()) {
             return Some(batch);
         }

@@ -4,6 +4,9 @@ use alloc::sync::Arc;
 use core::hash::Hasher;
 
 use crate::serf::state::limits::WRITER_MAX;
+use crate::serf::trust::proof::Statement;
+use crate::serf::trust::record::RECORD_SET;
+use crate::serf::trust::{Proof, Record};
 use crate::swim::{Instant, Name};
 
 /// No clock gives a higher stamp. Only a faulty peer does.
@@ -26,16 +29,52 @@ pub struct Entry {
     pub flags: u64,
     /// The value. `None` if the key is deleted: such an entry stays until no old copy can revive the key.
     pub value: Option<Arc<[u8]>>,
-    /// The name of the node that has written it. Empty if that is not known.
+    /// The name of the node that has written it. Empty if that is not known. A blank and the name of its
+    /// [client](super::Write::for_client) may follow.
     pub writer: Name,
     /// The date of the write by the writer's clock, in nanoseconds. It differs from the stamp after a wrong clock.
     pub time: u64,
+    /// The signature of the writer. A driver stores it with the entry.
+    #[doc(hidden)]
+    pub proof: Option<Proof>,
 }
 
 impl Entry {
     /// Creates an entry, for a driver that reads it from its disk.
     pub fn new(key: Name, stamp: u64, flags: u64, value: Option<Arc<[u8]>>) -> Self {
-        Self { key, stamp, flags, value, writer: Name::default(), time: stamp }
+        Self { key, stamp, flags, value, writer: Name::default(), time: stamp, proof: None }
+    }
+
+    pub(crate) fn of_record(record: &Record) -> Self {
+        let Record { key, stamp, value, proof } = record.clone();
+        Self { proof: Some(proof), ..Self::new(key, stamp, 0, value) }
+    }
+
+    /// What the proof of an entry in this set covers.
+    pub(crate) fn statement(&self, set: u8) -> Statement<'_> {
+        Statement::Entry {
+            set,
+            key: self.key.as_bytes(),
+            stamp: self.stamp,
+            flags: self.flags,
+            time: self.time,
+            writer: self.writer.as_bytes(),
+            value: self.value.as_deref(),
+        }
+    }
+
+    pub(crate) fn record_statement(&self) -> Statement<'_> {
+        self.statement(RECORD_SET)
+    }
+
+    /// The writer up to its first blank. No invitation is for a name with one.
+    pub(crate) fn author(&self) -> &[u8] {
+        self.writer.as_bytes().split(|byte| *byte == b' ').next().unwrap_or_default()
+    }
+
+    /// Whether a node with this name has written the entry, for itself or for a client.
+    pub(crate) fn is_written_by(&self, node: &Name) -> bool {
+        matches!(self.writer.as_bytes().strip_prefix(node.as_bytes()), Some([] | [b' ', ..]))
     }
 
     /// Sets who has written the entry, and when. Neither decides which version wins. A name of more than
@@ -60,8 +99,13 @@ impl Entry {
         self.rank() > other.rank()
     }
 
-    fn rank(&self) -> (u64, bool, Option<&[u8]>, u64) {
-        (self.stamp, self.value.is_none(), self.value.as_deref(), self.flags)
+    fn rank(&self) -> impl Ord {
+        (self.stamp, self.value.is_none(), self.value.as_deref(), self.flags, self.signer())
+    }
+
+    /// What two valid proofs of equal entries can differ in. The rights of a role depend on it.
+    fn signer(&self) -> Option<(u64, &[u8])> {
+        self.proof.as_ref().map(|proof| (proof.signer(), proof.attachment()))
     }
 
     /// The bytes of the key and the value.
@@ -79,7 +123,12 @@ impl Entry {
         let key = self.key.as_bytes();
         let lengths =
             [key.len() as u64, self.stamp, self.flags, u64::from(self.value.is_some())].map(u64::to_le_bytes);
-        hash(&[lengths.as_flattened(), key, self.bytes()])
+        match self.signer() {
+            Some((id, attachment)) => {
+                hash(&[lengths.as_flattened(), key, self.bytes(), attachment, &id.to_le_bytes()])
+            }
+            None => hash(&[lengths.as_flattened(), key, self.bytes()]),
+        }
     }
 }
 

@@ -29,6 +29,8 @@ impl History {
     /// Adds the newest former version of a key. It replaces the one before if both have the same value, so repeated
     /// writes push nothing out.
     pub fn add(&mut self, entry: Entry) {
+        // No peer receives a former version.
+        let entry = Entry { proof: None, ..entry };
         let serials = self.serials.entry(entry.key.clone()).or_insert_with(|| Vec::with_capacity(1));
         let is_repeated = serials.last().is_some_and(|last| self.versions[last].has_content_of(&entry));
         let obsolete = if is_repeated {

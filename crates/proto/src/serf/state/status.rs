@@ -70,6 +70,9 @@ pub enum Obstacle {
     /// This member forgets them for the cluster, and knows why it has not yet.
     #[error("that is up to the member '{}'", LoggedName(.0.as_bytes()))]
     Delegated(Name),
+    /// The cluster has invitations. A stolen member could otherwise erase all values.
+    #[error("only the admin key collects them: run `serf trust collect`")]
+    NeedsAdminKey,
 }
 
 /// The way out of a wait that a node must not end by itself.

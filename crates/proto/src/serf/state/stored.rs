@@ -38,4 +38,8 @@ pub struct Stored {
     pub has_moved: bool,
     /// At the start: whether the disk has lost records. A node without a cluster then does not vouch for its values.
     pub is_damaged: bool,
+    /// The roles, invitations and revocations of a node with a credential. They count like `values`, and `is_whole` replaces
+    /// them too. The driver stores them before the values of the same addition.
+    #[doc(hidden)]
+    pub records: Vec<Entry>,
 }

@@ -1,11 +1,16 @@
 //! A change that this node makes.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::swim::Instant;
+use crate::serf::state::entry::Entry;
+use crate::serf::trust::Record;
+use crate::serf::trust::record::Content;
+use crate::serf::trust::records::Records;
+use crate::swim::{Instant, Name};
 
 /// How long a write waits for its copies by default.
 const COPIES_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,6 +30,7 @@ pub struct Write {
     pub(crate) timeout: Duration,
     pub(crate) is_restore: bool,
     pub(crate) repetition: Repetition,
+    pub(crate) client: Option<String>,
 }
 
 /// What a write knows from its earlier attempts.
@@ -49,6 +55,31 @@ pub(crate) enum Operation {
     Flush,
     /// Each change has the number of its part.
     MemberState(Vec<(u8, String, Option<Vec<u8>>)>),
+    /// The rest of a deleted prefix. Each deletion has the stamp of the entry that it replaces.
+    Deletions(Vec<Entry>),
+    Record(Box<RecordWrite>),
+}
+
+/// The addition of a record. The node first writes the values anew that it makes invalid, then the record, and then the
+/// values that have arrived meanwhile.
+#[derive(Debug, Clone)]
+pub(crate) struct RecordWrite {
+    pub(crate) record: Record,
+    pub(crate) stage: RecordStage,
+    /// The records at the start. A value that was invalid then stays so.
+    pub(crate) before: Records,
+    /// The entries that are left to write anew in this stage.
+    pub(crate) pending: Vec<Entry>,
+    /// The keys of the live values that are written anew.
+    pub(crate) keys: Vec<Name>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RecordStage {
+    New,
+    Before,
+    Stored,
+    After,
 }
 
 impl Write {
@@ -84,9 +115,32 @@ impl Write {
         Self::new(Operation::Flush)
     }
 
+    /// Adds a record of the admin key. The write ends with [`Outcome::Rewritten`](crate::serf::Outcome::Rewritten).
+    #[doc(hidden)]
+    pub fn record(record: Record) -> Self {
+        let before = Records::default();
+        let write =
+            RecordWrite { record, stage: RecordStage::New, before, pending: Vec::new(), keys: Vec::new() };
+        Self::new(Operation::Record(Box::new(write)))
+    }
+
+    /// Names the client for which this node writes. The [writer](Entry::writer) of a shared value then ends with it.
+    #[must_use]
+    pub fn for_client(self, client: impl Into<String>) -> Self {
+        Self { client: Some(client.into()), ..self }
+    }
+
     pub(crate) fn new(operation: Operation) -> Self {
         let repetition = Repetition::default();
-        Self { operation, flags: 0, copies: 1, timeout: COPIES_TIMEOUT, is_restore: false, repetition }
+        Self {
+            operation,
+            flags: 0,
+            copies: 1,
+            timeout: COPIES_TIMEOUT,
+            is_restore: false,
+            repetition,
+            client: None,
+        }
     }
 
     /// Lets a [`Write::put`] exceed the quotas of live values by [`RESTORE_FACTOR`](super::RESTORE_FACTOR), so that a cluster takes
@@ -126,6 +180,10 @@ impl Write {
 
     /// Whether the write depends on the values of the cluster.
     pub(crate) fn reads_values(&self) -> bool {
-        matches!(self.operation, Operation::DeletePrefix(_))
+        match &self.operation {
+            Operation::DeletePrefix(_) => true,
+            Operation::Record(write) => !matches!(write.record.content(), Some(Content::Invitation(_))),
+            _ => false,
+        }
     }
 }

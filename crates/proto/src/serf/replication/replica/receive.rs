@@ -17,15 +17,16 @@ use crate::serf::replication::news;
 use crate::serf::replication::parts::owner_of;
 use crate::serf::replication::repair::{Completed, Source};
 use crate::serf::replication::sets::{Merged, Set, refuse};
-use crate::serf::replication::store::{COMPARED_MAX, PAGE_ENTRIES};
+use crate::serf::replication::store::{COMPARED_MAX, PAGE_ENTRIES, SIGNED_MAX};
 use crate::serf::replication::writer::Confirmation;
-use crate::serf::state::entry::{CLOCK_STAMP_MAX, Entry};
-use crate::swim::{LoggedName, Name, Peer};
+use crate::serf::state::entry::{CLOCK_STAMP_MAX, Entry, position};
+use crate::swim::{Host, LoggedName, Name, Peer};
 use crate::wire::{List, Malformed, Reader};
 
 /// A received message whose header is read.
 #[derive(Clone, Copy)]
 struct Message<'a> {
+    source: &'a Host,
     kind: Kind,
     set: Set,
     header: Header<'a>,
@@ -37,6 +38,7 @@ impl Replica {
         &mut self,
         cx: &mut Context,
         table: &Table,
+        source: &Host,
         kind: Kind,
         header: Header<'_>,
         body: &mut Reader<'_>,
@@ -47,7 +49,12 @@ impl Replica {
         if header.floor > CLOCK_STAMP_MAX {
             return Err(Malformed::OutOfRange(header.floor));
         }
-        let message = Message { kind, set, header };
+        // Gossip brings records to all members that keep parts.
+        if set == Set::Records && cx.verifier.is_none() {
+            return Ok(());
+        }
+        let header = if cx.enforces_roles() { self.without_lineage(cx, table, header) } else { header };
+        let message = Message { source, kind, set, header };
         let peer = extension::reader(cx, table, header.from);
 
         // Gossip may arrive before the join of its sender.
@@ -112,8 +119,9 @@ impl Replica {
     /// Merges the entry of a peer, and passes the result to the other parts.
     fn merge(&mut self, cx: &mut Context, table: &Table, message: &Message<'_>, entry: &Entry) -> Merged {
         let old = self.sets.store(message.set).get(entry.key.as_bytes());
+        let is_superseding = old.is_none_or(|old| entry.supersedes(old));
         let is_outdated = match old {
-            Some(old) => !entry.supersedes(old),
+            Some(old) => !is_superseding && self.sets.rival(message.set, old.key.as_bytes()).is_some(),
             None => self.is_forgotten(message, entry.stamp),
         };
         if is_outdated {
@@ -122,14 +130,19 @@ impl Replica {
         }
         let old = old.cloned();
 
-        let merged = self.sets.merge(cx, table, message.set, entry.clone(), old.as_ref());
+        let merged = self.sets.merge(cx, table, message.source, message.set, entry.clone(), old.as_ref());
         match merged {
             Merged::New if message.set == Set::Values => {
                 self.writer.mark_dirty(cx.now(), entry.key.clone(), old);
                 self.kinship.record_exchange();
                 self.value_added(cx, entry);
                 self.handover.set_news(true);
+                // An addition would leave the invalid entry with its higher stamp on the disk.
+                if !is_superseding {
+                    self.writer.record_removal(cx.now(), Vec::new());
+                }
             }
+            Merged::New if message.set == Set::Records => self.record_added(cx),
             Merged::Refuted => self.spread_stored(cx, message.set, &entry.key, None),
             _ => {}
         }
@@ -150,7 +163,7 @@ impl Replica {
         message: &Message<'_>,
         entry: WireEntry<'_>,
     ) {
-        if self.sets.store(message.set).get(entry.key).is_some_and(|stored| entry.is_repetition(stored)) {
+        if self.sets.rival(message.set, entry.key).is_some_and(|stored| entry.is_repetition(stored)) {
             cx.stats.state_outdated += 1;
             return;
         }
@@ -187,7 +200,7 @@ impl Replica {
 
     /// Plans to fetch an entry from the sender of a message, unless this node has that version.
     fn want(&mut self, cx: &Context, table: &Table, message: &Message<'_>, key: &[u8], stamp: u64) {
-        let is_known = self.sets.store(message.set).get(key).is_some_and(|stored| stored.stamp >= stamp);
+        let is_known = self.sets.rival(message.set, key).is_some_and(|stored| stored.stamp >= stamp);
         if is_known || key.len() + message.header.from.len() > cx.queues.room() {
             return;
         }
@@ -220,13 +233,19 @@ impl Replica {
         self.kinship.record_member(cx, &name, header, is_kin);
 
         let own = self.digests(cx);
-        if is_kin {
-            self.compare_values(cx, header, &peer, &digests);
-        } else {
+        let is_source = self.compare_records(cx, table, &peer, &digests);
+        if !is_kin {
             self.catch_up.record_refusal(&name);
+        } else if is_source {
+            self.compare_values(cx, header, &peer, &digests);
         }
-        let is_kept = |set: &Set| table.get(header.from).is_some_and(|record| set.is_kept_by(record));
-        for set in [Set::MemberStates, Set::Parts].into_iter().filter(is_kept) {
+
+        let has_records = cx.verifier.is_some();
+        let is_kept = |set: &Set| {
+            table.get(header.from).is_some_and(|record| set.is_kept_by(record))
+                && (has_records || *set != Set::Records)
+        };
+        for set in [Set::MemberStates, Set::Parts].into_iter().filter(|set| is_source && is_kept(set)) {
             let source =
                 Source { peer: peer.clone(), is_behind: digests.is_behind(set), size: Some(0), new_floor: 0 };
             self.compare(cx, set, digests.of(set), source);
@@ -280,7 +299,7 @@ impl Replica {
     }
 
     /// Begins a repair if the digest of a peer differs.
-    fn compare(&mut self, cx: &mut Context, set: Set, digest: u64, source: Source) {
+    pub(super) fn compare(&mut self, cx: &mut Context, set: Set, digest: u64, source: Source) {
         let is_equal = digest == self.digest(set);
         let repairs = &mut self.repairs[set as usize];
         if is_equal {
@@ -427,7 +446,8 @@ impl Replica {
         let spans: Vec<Span> =
             bounds.as_chunks().0.iter().map(|&[first, last]| Span { first, last }).collect();
 
-        let page = self.sets.store(message.set).page(&spans, &known);
+        let entries_max = if cx.verifier.is_some() { SIGNED_MAX } else { PAGE_ENTRIES };
+        let page = self.sets.store(message.set).page(&spans, &known, entries_max);
         let entries: Vec<_> = page.entries.into_iter().map(WireEntry::of).collect();
         let page = Page { entries: List::of(&entries), next: page.next.unwrap_or_default() };
         let reply = encode(cx, Kind::Page, message.header.id, message.set, &page);
@@ -446,7 +466,13 @@ impl Replica {
         if page.entries.len() > PAGE_ENTRIES {
             return Err(Malformed::TooLong(page.entries.len()));
         }
-        let next = if page.next == 0 { None } else { Some(page.next) };
+        // A peer without a credential sends more signed entries than this node verifies at once.
+        let mut signed = page.entries.iter().enumerate().filter(|(_, entry)| !entry.proof.is_empty());
+        let surplus = if cx.verifier.is_some() { signed.nth(SIGNED_MAX) } else { None };
+        let (count, next) = match surplus {
+            Some((index, entry)) => (index, Some(position(entry.key))),
+            None => (PAGE_ENTRIES, (page.next != 0).then_some(page.next)),
+        };
         let is_fetched = self.fetches.end(set, message.header.id, next);
         if !is_fetched && !self.awaits(cx, message) {
             cx.stats.state_outdated += 1;
@@ -454,7 +480,7 @@ impl Replica {
         }
 
         let mut has_news = false;
-        for entry in page.entries.iter().map(|entry| entry.to_entry(table)) {
+        for entry in page.entries.iter().take(count).map(|entry| entry.to_entry(table)) {
             let is_new = self.merge(cx, table, message, &entry) == Merged::New;
             has_news |= is_new;
             // A repair finds old entries, which most peers have.

@@ -12,7 +12,7 @@ use crate::serf::replication::messages::WireEntry;
 use crate::serf::replication::parts::place_of;
 use crate::serf::replication::sets::Set;
 use crate::serf::state::member_state::Change;
-use crate::serf::state::{Lineage, MemberState};
+use crate::serf::state::{Entry, Lineage, MemberState};
 use crate::swim::Severity;
 use crate::wire::value::messages;
 use crate::wire::{Dialect, List, Reader, Writer};
@@ -25,6 +25,7 @@ messages! {
         values: List<'a, WireEntry<'a>> = Values,
         history: List<'a, WireEntry<'a>> = History,
         lineage: &'a [u8] = Lineage,
+        records: List<'a, WireEntry<'a>> = Records,
         /// A successor with other values has to catch up again.
         digest: u64 = Digest,
         behind: u8 = Behind,
@@ -36,7 +37,7 @@ messages! {
 impl Replica {
     pub(crate) fn resumption(&self) -> Vec<u8> {
         let entries = |set| Vec::from_iter(self.sets.store(set).with_prefix(b"").map(WireEntry::of));
-        let (member_states, parts) = (entries(Set::MemberStates), entries(Set::Parts));
+        let [member_states, parts, records] = [Set::MemberStates, Set::Parts, Set::Records].map(entries);
         let (values, history, lineage) = if self.writer.has_disk() {
             Default::default()
         } else {
@@ -50,6 +51,7 @@ impl Replica {
             values: List::of(&values),
             history: List::of(&history),
             lineage: &lineage,
+            records: List::of(&records),
             digest: self.digest(Set::Values),
             behind: self.catch_up.behind(),
             is_readable: self.catch_up.is_readable(Set::Values),
@@ -63,16 +65,25 @@ impl Replica {
     /// Continues from the result of [`Replica::resumption`]. The table has its members already.
     pub(crate) fn resume(&mut self, cx: &mut Context, table: &Table, bytes: &[u8]) {
         let Ok(saved) = Saved::read(&mut Reader::new(bytes)) else { return };
-        for (set, entries) in [(Set::MemberStates, saved.member_states), (Set::Parts, saved.parts)] {
-            for entry in entries.iter() {
-                self.sets.restore_part(cx, table, set, entry.to_entry(table));
+        let entries =
+            |list: List<'_, WireEntry<'_>>| Vec::from_iter(list.iter().map(|entry| entry.to_entry(table)));
+
+        for (set, list) in [(Set::MemberStates, saved.member_states), (Set::Parts, saved.parts)] {
+            let mut parts = entries(list);
+            self.restore_records(cx, entries(saved.records), &mut parts);
+            for part in parts {
+                self.sets.restore_part(cx, table, set, part);
             }
         }
-
         if let Some(lineage) = Lineage::from_bytes(saved.lineage)
             && !self.has_values()
         {
-            self.resume_values(cx, table, &saved, lineage);
+            let mut values = entries(saved.values);
+            self.restore_records(cx, entries(saved.records), &mut values);
+            self.resume_values(cx, entries(saved.history), values, lineage);
+        }
+        if !saved.records.is_empty() {
+            self.writer.mark_records(cx.now());
         }
 
         let has_same_values = self.digest(Set::Values) == saved.digest;
@@ -87,10 +98,9 @@ impl Replica {
         }
     }
 
-    fn resume_values(&mut self, cx: &mut Context, table: &Table, saved: &Saved<'_>, lineage: Lineage) {
-        let [history, values] = [saved.history, saved.values]
-            .map(|list| list.iter().map(|entry| entry.to_entry(table)).collect());
+    fn resume_values(&mut self, cx: &mut Context, history: Vec<Entry>, values: Vec<Entry>, lineage: Lineage) {
         self.sets.restore_values(history, values);
+        self.review_values(cx);
         self.kinship = Kinship::new(cx, lineage);
         self.handover.set_news(self.has_values());
 

@@ -92,7 +92,7 @@ impl Replica {
         let lineage = self.kinship.lineage();
         let values = self.sets.store(Set::Values);
         let must_settle = lineage.cluster != 0 && !lineage.is_settled && table.present() > 1;
-        let must_forget = has_many_deletions(cx, values);
+        let must_forget = has_many_deletions(cx, values) && cx.verifier.is_none();
         if !(must_settle || must_forget) || !cx.is_alive() {
             self.reviews.next = None;
             return;
@@ -175,7 +175,7 @@ impl Replica {
         self.remove_values(cx, &keys, "the cluster has deleted them, or has never had them");
     }
 
-    fn remove_values(&mut self, cx: &mut Context, keys: &[Name], reason: &str) {
+    pub(super) fn remove_values(&mut self, cx: &mut Context, keys: &[Name], reason: &str) {
         let dropped = self.sets.remove_values(cx, keys, self.clocks.date(cx.now()));
         let count = dropped.len();
         let names: Vec<String> = dropped
@@ -237,6 +237,9 @@ impl Replica {
         cluster: Cluster,
         id: CommandId,
     ) -> Result<bool, StateError> {
+        if cx.verifier.is_some() {
+            return Err(StateError::NotForgotten(Obstacle::NeedsAdminKey));
+        }
         if !self.is_confirmed(cluster) || self.effective_floor() != self.kinship.floor() {
             return Err(StateError::NotForgotten(Obstacle::NotCaughtUp));
         }
@@ -360,6 +363,10 @@ impl Replica {
         let values = self.sets.store(Set::Values);
         if !has_many_deletions(cx, values) {
             return None;
+        }
+
+        if cx.verifier.is_some() {
+            return Some(Obstacle::NeedsAdminKey);
         }
 
         let too_recent = Obstacle::TooRecent(cx.config().deletion_retention);

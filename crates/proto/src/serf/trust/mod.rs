@@ -1,0 +1,27 @@
+//! Invitations and roles: which member may do what.
+//!
+//! An [`AdminKey`] signs records, which every node replicates. A node with a [`Credential`] signs what it sends,
+//! and checks what it receives against those records. `src/serf/trust/README.md` describes the protocol. The module `trust`
+//! of the crate `serfdom` creates keys and credentials.
+//!
+#![cfg_attr(doc, doc = include_str!("README.md"))]
+
+mod credential;
+mod error;
+pub(super) mod proof;
+pub(super) mod record;
+pub(super) mod records;
+mod role;
+mod status;
+
+pub use credential::{AdminKey, Credential};
+pub use error::TrustError;
+#[doc(hidden)]
+pub use proof::{Proof, Signatures};
+pub use record::Invitation;
+#[doc(hidden)]
+pub use record::Record;
+pub use role::{Right, Role};
+#[doc(hidden)]
+pub use role::{covers_name, covers_prefix, is_pattern};
+pub use status::{Status, VerifiedMember};

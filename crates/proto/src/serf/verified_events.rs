@@ -1,0 +1,198 @@
+//! The member events of a node that enforces roles. They report only verified members, with their signed tags.
+//!
+//! Claims about members are unsigned. So before it reports a departure, the node asks the member at its signed address.
+//! A signed reply cancels the event.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::mem;
+use core::time::Duration;
+
+use crate::serf::context::Context;
+use crate::serf::event::{MemberChange, MemberEventKind};
+use crate::serf::extension::{self, Header, Kind};
+use crate::serf::mark;
+use crate::serf::member::Status;
+use crate::serf::members::table::{Record, Table};
+use crate::serf::trust::proof::Statement;
+use crate::serf::trust::records::Need;
+use crate::serf::trust::{Proof, TrustError, VerifiedMember};
+use crate::serf::verifier::Signed;
+use crate::swim::{Address, Identity, Instant, Name, Peer, TimeMap};
+
+/// The node asks this often within a second, because datagrams get lost.
+const QUESTIONS: u32 = 4;
+const QUESTION_PAUSE: Duration = Duration::from_millis(250);
+
+/// The pause after a reply. The member list still has the member as gone, so its real failure would change nothing there.
+const RECHECK_PAUSE: Duration = Duration::from_secs(5);
+
+/// One signature serves the replies of this long, so questions cost almost no CPU time.
+const REPLY_AGE_MAX: Duration = Duration::from_millis(100);
+
+/// The members as the events have reported them.
+#[derive(Debug, Default)]
+pub(crate) struct VerifiedEvents {
+    reported: BTreeMap<Name, MemberChange>,
+    /// The members whose record, state or role may have changed.
+    changed: BTreeSet<Name>,
+    /// The members whose departure is in doubt, each with the number of questions so far.
+    checks: TimeMap<Name, u32>,
+    reply: Option<(Instant, Proof)>,
+}
+
+impl VerifiedEvents {
+    pub(crate) fn record_changes(&mut self, names: impl IntoIterator<Item = Name>) {
+        self.changed.extend(names);
+    }
+
+    /// Continues with a member that the predecessor of this node has reported. One whose departure it has not reported yet
+    /// `is_in_doubt`.
+    pub(crate) fn resume(&mut self, record: &Record, verified: &VerifiedMember, is_in_doubt: bool) {
+        let (kind, status) = match record.status() {
+            Status::Left if !is_in_doubt => (MemberEventKind::Leave, Status::Left),
+            Status::Failed if !is_in_doubt => (MemberEventKind::Failed, Status::Failed),
+            _ => (MemberEventKind::Join, Status::Alive),
+        };
+        let identity = signed_identity(record, verified);
+        self.reported
+            .insert(record.name().clone(), MemberChange { kind, identity, status, is_forced: false });
+        self.changed.insert(record.name().clone());
+    }
+
+    pub(crate) fn reported(&self) -> impl Iterator<Item = MemberChange> {
+        self.reported.values().cloned()
+    }
+
+    /// The members whose departure is not reported yet.
+    pub(crate) fn in_doubt(&self) -> Vec<&[u8]> {
+        self.reported.keys().filter(|name| self.checks.get(*name).is_some()).map(Name::as_bytes).collect()
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.checks.first().map(|(due, _)| due)
+    }
+
+    /// Reports the changes, and continues the checks that are due.
+    pub(crate) fn advance(
+        &mut self,
+        cx: &mut Context,
+        table: &Table,
+        verify: impl Fn(&Context, &Record) -> Result<VerifiedMember, TrustError>,
+    ) {
+        for name in mem::take(&mut self.changed) {
+            let record = table.get(name.as_bytes());
+            let present = record.filter(|record| record.status().is_present());
+            match present.and_then(|record| Some((record, verify(cx, record).ok()?))) {
+                Some((record, verified)) => self.report_presence(cx, record, &verified),
+                None => self.follow_absence(cx, &name, record),
+            }
+        }
+
+        let now = cx.now();
+        while let Some((_, name, questions)) = self.checks.pop_if(|due| due <= now) {
+            let Some(reported) = self.reported.get(&name) else { continue };
+            if questions < QUESTIONS && !cx.is_me(name.as_bytes()) {
+                let question = extension::encode(cx, Kind::AliveRequest, 0, 0, &true);
+                cx.send(Peer::new(reported.identity.addr.clone(), name.clone()), question);
+                self.checks.insert(name, now + QUESTION_PAUSE, questions + 1);
+                continue;
+            }
+
+            let record = table.get(name.as_bytes());
+            let has_failed = record.is_some_and(|record| {
+                record.status() != Status::Left && !matches!(verify(cx, record), Err(TrustError::Revoked(_)))
+            });
+            self.report_departure(cx, &name, if has_failed { Status::Failed } else { Status::Left });
+            self.follow_absence(cx, &name, record);
+        }
+    }
+
+    fn report_presence(&mut self, cx: &mut Context, record: &Record, verified: &VerifiedMember) {
+        self.checks.remove(record.name());
+        let identity = signed_identity(record, verified);
+
+        let kind = match self.reported.get(record.name()).filter(|last| last.status.is_present()) {
+            None => MemberEventKind::Join,
+            Some(last) if is_alike(&last.identity, &identity) => return,
+            Some(_) => MemberEventKind::Update,
+        };
+        self.report(cx, MemberChange { kind, identity, status: record.status(), is_forced: false });
+    }
+
+    /// Handles a member that is gone, or is not verified.
+    fn follow_absence(&mut self, cx: &mut Context, name: &Name, record: Option<&Record>) {
+        let Some(last) = self.reported.get(name) else { return };
+
+        if last.status.is_present() {
+            if self.checks.get(name).is_none() {
+                self.checks.insert(name.clone(), cx.now(), 0);
+            }
+        } else if let Some(record) = record {
+            if (last.status, record.status()) == (Status::Failed, Status::Left) {
+                self.report_departure(cx, name, Status::Left);
+            }
+        } else if let Some(last) = self.reported.remove(name) {
+            cx.outbox.member_event(cx.now(), &MemberChange { kind: MemberEventKind::Reap, ..last });
+        }
+    }
+
+    fn report_departure(&mut self, cx: &mut Context, name: &Name, status: Status) {
+        let kind = if status == Status::Left { MemberEventKind::Leave } else { MemberEventKind::Failed };
+        if let Some(last) = self.reported.get(name).cloned() {
+            self.report(cx, MemberChange { kind, status, ..last });
+        }
+    }
+
+    fn report(&mut self, cx: &mut Context, change: MemberChange) {
+        cx.outbox.member_event(cx.now(), &change);
+        self.reported.insert(change.identity.name.clone(), change);
+    }
+
+    /// Answers a peer that has this node as gone.
+    pub(crate) fn receive_question(&mut self, cx: &mut Context, from: &Address, header: Header<'_>) {
+        let Some(verifier) = cx.verifier.as_ref().filter(|_| cx.is_alive()) else { return };
+
+        let now = cx.now();
+        self.reply.take_if(|(signed, _)| now.since(*signed) > REPLY_AGE_MAX);
+        let sign = || (now, verifier.sign(now, Statement::Alive(cx.name().as_bytes()), &[]));
+        let (_, proof) = self.reply.get_or_insert_with(sign);
+
+        let reply = extension::encode(cx, Kind::Alive, 0, 0, &proof.as_bytes());
+        cx.send(Peer::new(from.clone(), header.from.into()), reply);
+    }
+
+    /// Handles the reply of a member whose departure is in doubt.
+    pub(crate) fn receive_reply(&mut self, cx: &mut Context, from: &Address, name: &[u8], proof: &[u8]) {
+        let now = cx.now();
+        let is_asked = self.checks.get(name).is_some_and(|(_, questions)| *questions > 0);
+        let Some(verifier) = cx.verifier.as_mut().filter(|_| is_asked) else { return };
+
+        let proof = Proof::from_bytes(proof);
+        let statement = Statement::Alive(name);
+        let signed = Signed {
+            source: &from.host,
+            proof: proof.as_ref(),
+            statement,
+            author: name,
+            need: Need::Invitation,
+        };
+        if verifier.verify_once(now, signed).is_ok() {
+            self.checks.insert(name.into(), now + RECHECK_PAUSE, 0);
+        }
+    }
+}
+
+fn signed_identity(record: &Record, verified: &VerifiedMember) -> Arc<Identity> {
+    let listed = record.identity();
+    if listed.meta == verified.member.meta {
+        return listed.clone();
+    }
+    Arc::new(Identity { meta: verified.member.meta.clone(), ..Identity::clone(listed) })
+}
+
+/// The versions of a member are unsigned, so they are no difference.
+fn is_alike(a: &Identity, b: &Identity) -> bool {
+    a.addr.same_socket(&b.addr) && mark::encoded_tags(&a.meta) == mark::encoded_tags(&b.meta)
+}

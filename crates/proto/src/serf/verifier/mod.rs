@@ -1,0 +1,222 @@
+//! [`Verifier`]: signs the messages of a node with a credential, and checks those of its peers.
+//!
+//! Each check tests the records before the signature, which costs a hundred times as much.
+
+mod budget;
+mod replays;
+mod stored;
+
+use alloc::collections::VecDeque;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use self::budget::Budget;
+use self::replays::{Replays, WINDOW};
+pub(crate) use self::stored::{check_stored, has_own_records};
+use crate::serf::state::Entry;
+use crate::serf::trust::proof::{ADMIN_ID, Statement};
+use crate::serf::trust::records::{Need, Records};
+use crate::serf::trust::{Credential, Proof, Role, TrustError};
+use crate::swim::{Address, Host, Instant, Name};
+
+/// The number of different refusals that the status has.
+const REFUSALS_MAX: usize = 8;
+
+/// A received message with its proof.
+#[derive(Clone, Copy)]
+pub(crate) struct Signed<'a> {
+    /// The host that has passed it to this node.
+    pub(crate) source: &'a Host,
+    pub(crate) proof: Option<&'a Proof>,
+    pub(crate) statement: Statement<'a>,
+    /// The name of the node that has made it.
+    pub(crate) author: &'a [u8],
+    pub(crate) need: Need<'a>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Verifier {
+    credential: Credential,
+    name: Name,
+    is_enforcing: bool,
+    /// Only the replica changes them.
+    pub(crate) records: Records,
+    /// The address and the meta data of this node, as its state has them.
+    announcement: Vec<u8>,
+    replays: Replays,
+    budget: Budget,
+    started: Instant,
+    clock_step: i64,
+    /// Newest first.
+    refusals: VecDeque<(String, Instant)>,
+}
+
+impl Verifier {
+    pub(crate) fn new(credential: Credential, name: Name, is_enforcing: bool, now: Instant) -> Self {
+        Self {
+            credential,
+            name,
+            is_enforcing,
+            records: Records::default(),
+            announcement: Vec::new(),
+            replays: Replays::default(),
+            budget: Budget::default(),
+            started: now,
+            clock_step: 0,
+            refusals: VecDeque::new(),
+        }
+    }
+
+    pub(crate) fn credential(&self) -> &Credential {
+        &self.credential
+    }
+
+    pub(crate) fn id(&self) -> u64 {
+        self.credential.invitation().id
+    }
+
+    /// False in the audit mode.
+    pub(crate) fn is_enforcing(&self) -> bool {
+        self.is_enforcing
+    }
+
+    pub(crate) fn set_clock_step(&mut self, nanos: i64) {
+        self.clock_step = nanos;
+    }
+
+    /// What the clock of this node shows. Peers can outvote the date of its values, but not this one.
+    fn date(&self, now: Instant) -> u64 {
+        now.as_nanos().saturating_add_signed(self.clock_step)
+    }
+
+    // Messages of this node
+
+    /// Checks that the role of this node has what is needed, and returns that role.
+    pub(crate) fn authorize_own(&self, need: Need<'_>) -> Result<&Role, TrustError> {
+        self.records.authorize(self.id(), self.name.as_bytes(), need)
+    }
+
+    pub(crate) fn sign(&self, now: Instant, statement: Statement<'_>, attachment: &[u8]) -> Proof {
+        self.credential.sign(self.date(now), statement, attachment)
+    }
+
+    pub(crate) fn sign_entry(&self, set: u8, entry: &Entry, attachment: &[u8]) -> Proof {
+        self.credential.sign(entry.time, entry.statement(set), attachment)
+    }
+
+    pub(crate) fn announcement(&self) -> &[u8] {
+        &self.announcement
+    }
+
+    pub(crate) fn set_announcement(&mut self, address: &Address, meta: &[u8]) {
+        let host = address.host.as_bytes();
+        let len = u8::try_from(host.len()).unwrap_or(u8::MAX);
+        self.announcement = [&[len][..], &host[..len.into()], &address.port.to_be_bytes(), meta].concat();
+    }
+
+    // Messages of peers
+
+    /// Checks a message that takes effect only once, and remembers it. Returns the role of its signer.
+    pub(crate) fn verify_once(&mut self, now: Instant, message: Signed<'_>) -> Result<Role, TrustError> {
+        let proof = message.proof.ok_or(TrustError::Unsigned)?;
+        if self.replays.contains(proof) {
+            return Err(TrustError::Repeated);
+        }
+        self.check_time(now, proof)?;
+
+        let role = self.verify(now, message)?;
+        self.remember(now, proof);
+        Ok(role)
+    }
+
+    /// Makes the next message with this proof a repetition.
+    pub(crate) fn remember(&mut self, now: Instant, proof: &Proof) {
+        self.replays.insert(self.date(now), proof);
+    }
+
+    pub(crate) fn check_time(&self, now: Instant, proof: &Proof) -> Result<(), TrustError> {
+        let date = self.date(now);
+        if Duration::from_nanos(date.abs_diff(proof.time())) <= WINDOW {
+            return Ok(());
+        }
+        Err(wrong_time(date, proof))
+    }
+
+    /// Refuses a message that the previous process of this node may have accepted.
+    pub(crate) fn check_after_start(&self, now: Instant, proof: &Proof) -> Result<(), TrustError> {
+        if proof.time() >= self.date(self.started) { Ok(()) } else { Err(wrong_time(self.date(now), proof)) }
+    }
+
+    /// Checks the rights and the signature of a message. Returns the role of its signer.
+    pub(crate) fn verify(&mut self, now: Instant, message: Signed<'_>) -> Result<Role, TrustError> {
+        let proof = message.proof.ok_or(TrustError::Unsigned)?;
+        let role = self.records.authorize(proof.signer(), message.author, message.need)?.clone();
+
+        self.authenticate(now, message.source, proof, message.statement)?;
+        Ok(role)
+    }
+
+    /// Checks the signature of an invitation, whatever its rights are.
+    pub(crate) fn authenticate(
+        &mut self,
+        now: Instant,
+        source: &Host,
+        proof: &Proof,
+        statement: Statement<'_>,
+    ) -> Result<(), TrustError> {
+        let key = self.records.invitation(proof.signer())?.key;
+        self.spend_budget(now, source, |verifier| {
+            let is_valid = verifier.credential.scheme().verify(&key, proof, statement);
+            if is_valid { Ok(()) } else { Err(TrustError::BadSignature) }
+        })
+    }
+
+    /// Runs a costly step, unless the source has caused too many failures. An error counts as one.
+    pub(crate) fn spend_budget(
+        &mut self,
+        now: Instant,
+        source: &Host,
+        step: impl FnOnce(&Self) -> Result<(), TrustError>,
+    ) -> Result<(), TrustError> {
+        if !self.budget.admits(now, source) {
+            return Err(TrustError::Flood);
+        }
+        step(self).inspect_err(|_| self.budget.record_failure(source))
+    }
+
+    // Refusals
+
+    pub(crate) fn record_refusal(&mut self, now: Instant, text: String) {
+        self.refusals.retain(|(other, _)| *other != text);
+        self.refusals.truncate(REFUSALS_MAX - 1);
+        self.refusals.push_front((text, now));
+    }
+
+    pub(crate) fn refusals(&self, now: Instant) -> Vec<(String, Duration)> {
+        self.refusals.iter().map(|(text, at)| (text.clone(), now.since(*at))).collect()
+    }
+}
+
+fn wrong_time(date: u64, proof: &Proof) -> TrustError {
+    let nanos = i128::from(proof.time()) - i128::from(date);
+    TrustError::WrongTime(nanos.div_euclid(1_000_000_000) as i64)
+}
+
+/// Checks that the admin key of a credential has signed the entry of a record.
+pub(crate) fn check_record(credential: &Credential, entry: &Entry) -> Result<(), TrustError> {
+    let proof = entry.proof.as_ref().ok_or(TrustError::Unsigned)?;
+    let scheme = credential.scheme();
+
+    let is_valid =
+        proof.signer() == ADMIN_ID && scheme.verify(&scheme.admin, proof, entry.record_statement());
+    if is_valid { Ok(()) } else { Err(TrustError::OtherCluster) }
+}
+
+/// The address and the meta data in the proof of a member state.
+pub(crate) fn read_announcement(proof: &Proof) -> Option<(Address, &[u8])> {
+    let (len, rest) = proof.attachment().split_first()?;
+    let (host, rest) = rest.split_at_checked(usize::from(*len))?;
+    let (port, meta) = rest.split_first_chunk()?;
+    Some((Address::new(host, u16::from_be_bytes(*port)), meta))
+}
