@@ -44,6 +44,7 @@
 //! | send queries, and answer them | [`Serf::query`], [`QueryEvent::respond`] |
 //! | leave the cluster, or remove a failed member | [`Serf::leave`], [`Serf::force_leave`] |
 //! | encrypt, and change keys | `gossip.keys` in [`Config`], [`Serf::keys`] |
+//! | limit what each member may do, and revoke one | `trust`, with the feature of that name |
 //! | estimate round-trip times | [`Serf::rtt`] |
 //! | decide which nodes may be members, and more | [`Policies`] |
 //! | use gossip without Serf | [`Membership`], with an optional [`Delegate`] |
@@ -57,6 +58,7 @@
 //! | `smol` | nodes that run on smol (`runtime`) |
 //! | `tls`, `quic` | streams over TLS; all gossip over QUIC (`transport`) |
 //! | `config` | settings from a file and from the environment (`Settings`) |
+//! | `trust` | invitations and roles, with the signatures of `ring` (`trust`) |
 //! | `serde` | `Serialize` for members and events |
 //! | `lz4`, `snappy`, `zstd`, `brotli`, `xxhash`, `murmur3` | compression and checksums, used between nodes that support them |
 //!
@@ -106,6 +108,8 @@ mod stats;
 
 // 6. The handles, which put a node together.
 mod node;
+#[cfg(feature = "trust")]
+pub mod trust;
 
 pub use condition::{Condition, Transition, TransitionObserver};
 pub use config::{Config, DEFAULT_PORT, JoinConfig, MembershipConfig};
@@ -119,9 +123,9 @@ pub use node::join::{JoinFailure, JoinFailures, Joined};
 pub use node::membership::Membership;
 pub use node::serf::Serf;
 pub use node::serf::event::Event;
-#[doc(hidden)]
-pub use node::serf::files::is_copied_data_dir;
 pub use node::serf::files::read_data_dir;
+#[doc(hidden)]
+pub use node::serf::files::{check_stored_trust, is_copied_data_dir};
 pub use node::serf::key_manager::KeyManager;
 pub use node::serf::member_list::MemberWatch;
 pub use node::serf::member_updates::{MemberUpdate, MemberUpdates};

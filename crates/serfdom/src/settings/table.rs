@@ -210,6 +210,9 @@ pub static GROUPS: &[Group] = &[
         agent("rpc_auth", Type::Text, "token that clients must present").verbatim().secret().for_commands(),
         agent("tokens", Type::Tokens, "[tokens with limited rights](security.md#tokens), from `serf token`; needs `rpc_auth`")
             .reloads(),
+        agent("identity", Type::Text, "secret of this member's [invitation](trust.md), from `serf invite`; needs `data_dir`")
+            .secret(),
+        agent("trust_audit", Type::Boolean, "with `identity`: accept everything, and [count what would be refused](trust.md#turn-it-on-in-a-running-cluster)"),
         agent("tls_cert_file", Type::Text, "PEM file with the certificate for [TLS](security.md#tls) on `http_addr` and `consul_addr`")
             .verbatim().reloads(),
         agent("tls_key_file", Type::Text, "PEM file with the private key of that certificate").verbatim().reloads(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serfdom_proto::serf::snapshot::Snapshot;
 use serfdom_proto::serf::state::Stored;
+use serfdom_proto::serf::trust::TrustError;
 
 use crate::config::Config;
 use crate::node::error::StartError;
@@ -93,6 +94,17 @@ pub fn read_data_dir(path: &Path) -> Result<(Vec<SharedValue>, Option<DataDirErr
     let has_gaps = !stored.is_complete && !stored.values.is_empty();
     let damage = damage.or_else(|| has_gaps.then(|| DataDirError::Incomplete { path: path.to_owned() }));
     Ok((stored.values.into_iter().filter_map(SharedValue::of).collect(), damage))
+}
+
+/// Checks that the credential of a configuration fits its data directory, as far as that can be read. It changes nothing.
+///
+/// # Errors
+/// The error that the start would have.
+pub fn check_stored_trust(config: &Config) -> Result<(), TrustError> {
+    match config.data_dir.as_deref().map(state::read) {
+        Some(Ok((stored, _))) => config.serf.check_stored_state(&stored),
+        _ => Ok(()),
+    }
 }
 
 /// Whether the data directory is a copy of that of a node with another name. It changes nothing. Call it before

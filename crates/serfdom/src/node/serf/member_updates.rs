@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
 
 use serfdom_proto::serf::state::MemberState;
+use serfdom_proto::serf::trust::Role;
 use serfdom_proto::serf::{Member, Node};
 use serfdom_proto::swim::{Address, Name};
 use tokio::sync::watch;
@@ -59,7 +60,8 @@ pub struct MemberUpdates<I = Name, A = Address> {
 pub struct MemberUpdate<I = Name, A = Address> {
     /// The name of the member.
     pub name: I,
-    /// `None` if the node no longer lists it. A silent member appears as it was before it failed.
+    /// `None` if the node no longer lists it. A silent member appears as it was before it failed. A node that enforces
+    /// roles returns only a verified member, with the signed tags that its role allows.
     pub member: Option<Member<I, A>>,
     /// Whether it is one of the [silent members](crate::Serf::silent_members).
     pub is_silent: bool,
@@ -68,6 +70,8 @@ pub struct MemberUpdate<I = Name, A = Address> {
     /// The last state that this node has received, also of a member that has failed or left. It may be missing until
     /// the node has [caught up](crate::Serf::caught_up).
     pub state: MemberState,
+    /// The role of the member, if this node enforces roles.
+    pub role: Option<Role>,
 }
 
 /// The position of one reader. It is only locked under the lock of the node.
@@ -118,7 +122,8 @@ impl Reader {
             self.silent.insert(name.clone());
         }
 
-        let member = silent.or_else(|| node.member(name.as_bytes()));
+        let listed = silent.or_else(|| node.member(name.as_bytes()));
+        let (member, role) = listed.and_then(|member| node.admit_member(member)).unzip();
         if member.is_some() {
             self.known.insert(name.clone());
         } else {
@@ -127,7 +132,7 @@ impl Reader {
 
         let condition = node.condition(name.as_bytes()).map(|condition| Condition::of(condition, dates));
         let state = node.last_member_state(name.as_bytes());
-        MemberUpdate { name, member, is_silent, condition, state }
+        MemberUpdate { name, member, is_silent, condition, state, role: role.flatten() }
     }
 }
 
@@ -156,9 +161,9 @@ impl<I: Identity, A: NodeAddress> MemberUpdates<I, A> {
             names.into_iter().map(|name| reader.read(node, name, &dates)).collect()
         });
 
-        let convert = |MemberUpdate { name, member, is_silent, condition, state }| {
+        let convert = |MemberUpdate { name, member, is_silent, condition, state, role }| {
             let member = member.as_ref().and_then(convert_member);
-            Some(MemberUpdate { name: convert_name(&name).ok()?, member, is_silent, condition, state })
+            Some(MemberUpdate { name: convert_name(&name).ok()?, member, is_silent, condition, state, role })
         };
         updates.into_iter().filter_map(convert).collect()
     }

@@ -2,7 +2,7 @@
 
 pub(crate) mod event;
 pub(crate) mod files;
-mod handler;
+pub(crate) mod handler;
 mod joiner;
 pub(crate) mod key_manager;
 pub(crate) mod member_list;
@@ -562,6 +562,11 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         let (recipient, requests) = request::queue();
         self.inner.driver.subscribe(|handler| handler.set_recipient(recipient));
         requests
+    }
+
+    #[cfg(feature = "trust")]
+    pub(crate) fn driver(&self) -> &Driver<SerfHandler> {
+        &self.inner.driver
     }
 
     /// Reads, writes and watches the values that all members share.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use serfdom_proto::serf::trust::Role;
 use serfdom_proto::serf::{self, Command, RequestKey};
 use serfdom_proto::swim::Name;
 
@@ -37,6 +38,8 @@ pub struct Request<I = Name> {
     pub body: Arc<[u8]>,
     /// When the sender stops waiting, on the [runtime's clock](crate::runtime::Runtime::now).
     pub deadline: Instant,
+    /// The role of the sender. `None` unless this node has a credential, and has verified the request.
+    pub role: Option<Role>,
     #[debug(skip)]
     responder: Responder,
 }
@@ -90,7 +93,7 @@ pub(super) trait Recipient: Send {
 
 impl<I: Identity> Recipient for EventSender<Request<I>> {
     fn deliver(&self, request: Request, now: Instant) {
-        let Request { from, body, deadline, mut responder } = request;
+        let Request { from, body, deadline, role, mut responder } = request;
         if !self.is_open() {
             return;
         }
@@ -101,7 +104,7 @@ impl<I: Identity> Recipient for EventSender<Request<I>> {
 
         self.retain(|waiting| waiting.deadline > now);
         responder.reason = "its program has not responded";
-        self.send(Request { from, body, deadline, responder });
+        self.send(Request { from, body, deadline, role, responder });
     }
 }
 
@@ -118,10 +121,10 @@ pub(super) fn deliver(
     node: RequestSender<SerfHandler>,
     clock: &Clock,
 ) {
-    let serf::Request { key, from, body, timeout, .. } = request;
+    let serf::Request { key, from, body, timeout, role, .. } = request;
     let responder = Responder { key, node, reason: "its program handles no requests" };
     if let Some(recipient) = recipient {
-        let request = Request { from, body, deadline: clock.deadline(timeout), responder };
+        let request = Request { from, body, deadline: clock.deadline(timeout), role, responder };
         recipient.deliver(request, clock.deadline(Duration::ZERO));
     }
 }

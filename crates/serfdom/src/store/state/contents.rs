@@ -15,7 +15,8 @@ const BUFFER: usize = 64 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     entries: BTreeMap<Name, Entry>,
-    /// The bytes of the records of `entries`.
+    trust: BTreeMap<Name, Entry>,
+    /// The bytes of the records of `entries` and `trust`.
     entries_len: u64,
     history: History,
     lineage: Option<Lineage>,
@@ -54,6 +55,7 @@ impl Contents {
     fn is_news(&self, record: &Record) -> bool {
         match record {
             Record::Entry(entry) => self.entries.get(&entry.key).is_none_or(|old| entry.supersedes(old)),
+            Record::Trust(entry) => self.trust.get(&entry.key).is_none_or(|old| entry.supersedes(old)),
             Record::Former(_) => true,
             Record::Lineage(lineage) => self.lineage.as_ref() != Some(lineage),
             Record::MemberState(state) => self.member_state.as_ref() != Some(state),
@@ -75,6 +77,12 @@ impl Contents {
                     self.history.add(former);
                 }
             }
+            Record::Trust(entry) => {
+                self.entries_len += len;
+                if let Some(former) = self.trust.insert(entry.key.clone(), entry) {
+                    self.entries_len -= Record::Trust(former).encoded_len();
+                }
+            }
             Record::Former(entry) => {
                 self.history.add(entry);
             }
@@ -92,11 +100,12 @@ impl Contents {
     /// The records of a file without obsolete ones. Damage spares the first ones, so the history comes late.
     pub(super) fn records(&self) -> impl Iterator<Item = Record> {
         let lineage = self.lineage.map(Record::Lineage);
+        let trust = self.trust.values().cloned().map(Record::Trust);
         let entries = self.entries.values().cloned().map(Record::Entry);
         let member_state = self.member_state.clone().map(Record::MemberState);
         let history = self.history.iter().cloned().map(Record::Former);
         let complete = self.is_complete.then_some(Record::Complete);
-        lineage.into_iter().chain(entries).chain(member_state).chain(history).chain(complete)
+        lineage.into_iter().chain(trust).chain(entries).chain(member_state).chain(history).chain(complete)
     }
 
     /// The bytes of all [`Contents::records`].
@@ -113,6 +122,7 @@ impl Contents {
     pub(super) fn to_stored(&self) -> Stored {
         let mut stored = Stored::default();
         stored.values = self.entries.values().cloned().collect();
+        stored.records = self.trust.values().cloned().collect();
         stored.history = self.history.iter().cloned().collect();
         stored.lineage = self.lineage;
         stored.member_state = self.member_state.clone();
@@ -123,10 +133,11 @@ impl Contents {
 
 /// The records that describe the values come after them, because a crash may keep only the first records.
 fn records_of(addition: Stored) -> impl Iterator<Item = Record> {
+    let trust = addition.records.into_iter().map(Record::Trust);
     let history = addition.history.into_iter().map(Record::Former);
     let entries = addition.values.into_iter().map(Record::Entry);
     let member_state = addition.member_state.map(Record::MemberState);
     let lineage = addition.lineage.map(Record::Lineage);
     let complete = addition.is_complete.then_some(Record::Complete);
-    history.chain(entries).chain(member_state).chain(lineage).chain(complete)
+    trust.chain(history).chain(entries).chain(member_state).chain(lineage).chain(complete)
 }

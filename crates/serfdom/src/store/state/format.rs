@@ -5,9 +5,10 @@
 use std::io::{self, BufRead, Read};
 
 use serfdom_proto::serf::state::{Entry, KEY_MAX, Lineage, MemberState, VALUE_MAX};
+use serfdom_proto::serf::trust::Proof;
 
 /// The format that this program writes. It also reads the earlier ones.
-pub(crate) const VERSION: u16 = 2;
+pub(crate) const VERSION: u16 = 3;
 const MAGIC: &[u8; 14] = b"serfdom state\n";
 /// The bytes of the magic, the version and their checksum.
 pub(crate) const HEADER_LEN: usize = MAGIC.len() + 2 + 4;
@@ -36,6 +37,9 @@ const COMPLETE: u8 = 4;
 const FORMER_VALUE: u8 = 5;
 const FORMER_DELETION: u8 = 6;
 const LINEAGE: u8 = 7;
+// Since format 3. A proof follows, and then the body of a value or a deletion.
+const SIGNED: u8 = 8;
+const TRUST: u8 = 9;
 
 /// One fact in the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,6 +48,8 @@ pub(crate) enum Record {
     Entry(Entry),
     /// A version of the history. It never counts as the current one, even if its key has no other record.
     Former(Entry),
+    /// A role, an invitation, a revocation or a floor that the admin key has signed.
+    Trust(Entry),
     /// The cluster to which the values belong.
     Lineage(Lineage),
     /// The state of this node.
@@ -109,7 +115,11 @@ impl Record {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut body = Vec::with_capacity(self.body_len());
         match self {
-            Self::Entry(entry) => {
+            Self::Entry(entry) | Self::Trust(entry) => {
+                if let Some(proof) = proof_of(entry) {
+                    body.push(if matches!(self, Self::Trust(_)) { TRUST } else { SIGNED });
+                    body.extend_from_slice(proof);
+                }
                 body.push(if entry.value.is_some() { VALUE } else { DELETION });
                 encode_entry(entry, &mut body);
             }
@@ -137,9 +147,12 @@ impl Record {
 
     fn body_len(&self) -> usize {
         let fields = match self {
-            Self::Entry(entry) | Self::Former(entry) => {
+            Self::Entry(entry) | Self::Former(entry) | Self::Trust(entry) => {
                 let value = entry.value.as_deref().unwrap_or_default();
-                ENTRY_FIELDS_LEN + writer_of(entry).len() + entry.key.as_bytes().len() + value.len()
+                let proof = proof_of(entry)
+                    .filter(|_| !matches!(self, Self::Former(_)))
+                    .map_or(0, |proof| 1 + proof.len());
+                proof + ENTRY_FIELDS_LEN + writer_of(entry).len() + entry.key.as_bytes().len() + value.len()
             }
             Self::Lineage(_) => Lineage::LEN,
             Self::MemberState(state) => state.as_bytes().len(),
@@ -158,9 +171,25 @@ impl Record {
                 decode_entry(fields, kind == FORMER_VALUE, version).map(Self::Former)
             }
             LINEAGE if version >= 2 => Lineage::from_bytes(fields).map(Self::Lineage),
+            SIGNED if version >= 3 => decode_signed(fields, version).map(Self::Entry),
+            TRUST if version >= 3 => decode_signed(fields, version).map(Self::Trust),
             _ => None,
         }
     }
+}
+
+/// The proofs of values and of the admin key have no attachment, so their length is fixed.
+fn proof_of(entry: &Entry) -> Option<&[u8]> {
+    entry.proof.as_ref()?.as_bytes().get(..Proof::LEN)
+}
+
+fn decode_signed(fields: &[u8], version: u16) -> Option<Entry> {
+    let (proof, body) = fields.split_at_checked(Proof::LEN)?;
+    let (&kind @ (VALUE | DELETION), fields) = body.split_first()? else { return None };
+
+    let mut entry = decode_entry(fields, kind == VALUE, version)?;
+    entry.proof = Some(Proof::from_bytes(proof)?);
+    Some(entry)
 }
 
 /// The writer, whose length fits into a byte.

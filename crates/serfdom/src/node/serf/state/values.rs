@@ -40,6 +40,7 @@ pub struct SharedValues<'a> {
     copies: usize,
     timeout: Option<Duration>,
     is_restore: bool,
+    client: Option<&'a str>,
 }
 
 /// A shared value with its key.
@@ -55,7 +56,8 @@ pub struct SharedValue {
     /// Orders the versions of this key. It is the writer's time in nanoseconds since 1970, or more if the former
     /// version had that stamp already.
     pub stamp: u64,
-    /// The name of the node that has written it. `None` if it was written or passed on by Serfdom 0.1.
+    /// The name of the node that has written it. `None` if it was written or passed on by Serfdom 0.1. The name
+    /// of its [client](SharedValues::for_client) may follow.
     pub writer: Option<String>,
     /// When it was written, by the clock of its writer.
     pub time: SystemTime,
@@ -108,7 +110,7 @@ fn key_text(key: &Name) -> String {
 
 impl<'a> SharedValues<'a> {
     pub(crate) fn new(driver: &'a Driver<SerfHandler>) -> Self {
-        Self { driver, flags: 0, copies: 1, timeout: None, is_restore: false }
+        Self { driver, flags: 0, copies: 1, timeout: None, is_restore: false, client: None }
     }
 
     /// Lets a put or a delete wait until this many members have it, this node included. A member with a data directory
@@ -134,6 +136,12 @@ impl<'a> SharedValues<'a> {
     #[must_use]
     pub fn restoring(self) -> Self {
         Self { is_restore: true, ..self }
+    }
+
+    /// Names the client for which this node writes. [`SharedValue::writer`] then ends with a blank and that name.
+    #[must_use]
+    pub fn for_client(self, client: &'a str) -> Self {
+        Self { client: Some(client), ..self }
     }
 
     /// Sets a value. Returns when this node has it, and has stored it in its data directory if it has one. Writing the
@@ -176,6 +184,9 @@ impl<'a> SharedValues<'a> {
         let mut write = write.with_flags(self.flags).with_copies(self.copies);
         if self.is_restore {
             write = write.restoring();
+        }
+        if let Some(client) = self.client {
+            write = write.for_client(client);
         }
         if let Some(timeout) = self.timeout {
             write = write.with_timeout(timeout);

@@ -5,8 +5,8 @@ use std::path::Path;
 use serfdom_proto::serf::state::{KEY_MAX, Lineage, MEMBER_STATE_KEYS_MAX, VALUE_MAX};
 
 use super::{
-    PATH, additions, additions_of_format_1, complete, deletion, incomplete, member_state, open, sum, value,
-    values,
+    PATH, additions, additions_of_format_1, additions_of_format_2, complete, deletion, incomplete,
+    member_state, open, sum, value, values,
 };
 use crate::store::state::file::{OnDamage, StateFile};
 use crate::store::state::format::{HEADER_LEN, ReadError, Record, VERSION, frame, header};
@@ -14,6 +14,7 @@ use crate::store::testing::World;
 
 const FORMAT_1: &[u8] = include_bytes!("../../../../../../compatibility/formats/state-1.bin");
 const FORMAT_2: &[u8] = include_bytes!("../../../../../../compatibility/formats/state-2.bin");
+const FORMAT_3: &[u8] = include_bytes!("../../../../../../compatibility/formats/state-3.bin");
 const DAMAGED: &str = "/state.log.damaged-1";
 
 /// The file of [`additions`], and the offsets at which its records end.
@@ -58,7 +59,7 @@ fn file_of_format_1_opens_whole_and_is_migrated_by_its_first_addition() {
         file.add(addition).unwrap();
     }
 
-    assert!(world.file(PATH).unwrap().starts_with(&header(2)));
+    assert!(world.file(PATH).unwrap().starts_with(&header(VERSION)));
     assert_eq!(open(&world.after_kill()).to_stored(), sum(&additions()));
 }
 
@@ -84,13 +85,27 @@ fn interrupted_migration_of_format_1_loses_nothing() {
 }
 
 #[test]
-fn file_of_format_2_opens_whole() {
-    assert_eq!(open(&World::with(PATH, FORMAT_2)).to_stored(), sum(&additions()));
+fn file_of_format_2_opens_whole_and_is_migrated_by_its_first_addition() {
+    let world = World::with(PATH, FORMAT_2);
+    let mut file = open(&world);
+    assert_eq!(file.to_stored(), sum(&additions_of_format_2()));
+
+    for addition in additions().split_off(additions_of_format_2().len()) {
+        file.add(addition).unwrap();
+    }
+
+    assert!(world.file(PATH).unwrap().starts_with(&header(VERSION)));
+    assert_eq!(open(&world.after_kill()).to_stored(), sum(&additions()));
 }
 
 #[test]
-fn written_file_has_format_2() {
-    assert_eq!(written().0, FORMAT_2);
+fn file_of_format_3_opens_whole() {
+    assert_eq!(open(&World::with(PATH, FORMAT_3)).to_stored(), sum(&additions()));
+}
+
+#[test]
+fn written_file_has_format_3() {
+    assert_eq!(written().0, FORMAT_3);
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod real;
 use std::path::Path;
 
 use serfdom_proto::serf::state::{Entry, History, Lineage, MemberState, Stored};
+use serfdom_proto::serf::trust::Proof;
 
 use crate::store::state::file::{OnDamage, StateFile};
 use crate::store::testing::World;
@@ -60,8 +61,31 @@ fn former(entry: Entry) -> Stored {
     stored
 }
 
-/// The additions of `compatibility/formats/state-2.bin`. Each is one record.
+fn signed(mut entry: Entry) -> Entry {
+    entry.proof = Proof::from_bytes(&Vec::from_iter(1..=Proof::LEN as u8));
+    entry
+}
+
+fn record(entry: Entry) -> Stored {
+    let mut stored = Stored::default();
+    stored.records = vec![signed(entry)];
+    stored
+}
+
+/// The additions of `compatibility/formats/state-3.bin`. Each is one record.
 fn additions() -> Vec<Stored> {
+    let mut additions = additions_of_format_2();
+    additions.extend([
+        record(value("invitation/1", 1, b"key")),
+        values([signed(value("signed", 10, b"yes").with_origin("web-1 token=ci".into(), 10))]),
+        values([signed(deletion("empty", 11))]),
+        record(deletion("invitation/1", 12)),
+    ]);
+    additions
+}
+
+/// The additions of `compatibility/formats/state-2.bin`. Each is one record.
+fn additions_of_format_2() -> Vec<Stored> {
     let mut additions = additions_of_format_1();
     additions.extend([
         values([value("color", 7, b"green").with_origin("web-1".into(), 6)]),
@@ -93,6 +117,10 @@ fn sum(additions: &[Stored]) -> Stored {
     let mut history = History::default();
 
     for addition in additions {
+        for record in &addition.records {
+            sum.records.retain(|old| old.key != record.key);
+            sum.records.push(record.clone());
+        }
         for entry in &addition.history {
             history.add(entry.clone());
         }
