@@ -3,7 +3,7 @@
 use crate::commands::version::VERSION;
 
 /// The headings, each with its commands and what they do. A test checks that none is missing.
-const GROUPS: [(&str, &[(&str, &str)]); 6] = [
+const GROUPS: [(&str, &[(&str, &str)]); 7] = [
     (
         "Run a cluster",
         &[
@@ -16,6 +16,14 @@ const GROUPS: [(&str, &[(&str, &str)]); 6] = [
             ("keygen", "Create an encryption key"),
             ("keys", "List and change the keys of the cluster"),
             ("token", "Create a token with limited rights for a client"),
+        ],
+    ),
+    (
+        "Limit what members may do",
+        &[
+            ("trust", "Create the admin key, define roles, and list invitations"),
+            ("invite", "Print the file with which a machine joins"),
+            ("revoke", "End the rights of a machine, and replace the encryption key"),
         ],
     ),
     (

@@ -5,7 +5,9 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serfdom::ConfigError;
 use serfdom::transport::BindError;
+use serfdom::trust::TrustError;
 
 use crate::api::listen_error::ListenError;
 use crate::config::Diagnostic;
@@ -139,6 +141,9 @@ fn node_remedy(error: &serfdom::StartError) -> Option<String> {
             }
             _ => "set another file with -snapshot",
         },
+        serfdom::StartError::Config(ConfigError::Trust(TrustError::Revoked(_))) => {
+            "get a new invitation with `serf invite`, and start with an empty data directory"
+        }
         serfdom::StartError::Advertise(_) => {
             "set an address that other members can reach with -advertise or 'advertise'"
         }

@@ -38,6 +38,10 @@ impl Access {
         self.token.borrow().is_some()
     }
 
+    pub(super) fn token_name(&self) -> Option<String> {
+        self.token.borrow().as_ref().map(|token| token.name.clone())
+    }
+
     /// The node for changes of services. It checks the right again, since an ID can pass to another service meanwhile.
     pub(super) fn local(&self) -> LocalNode {
         self.core.local().limited_to(self.token())
@@ -96,9 +100,23 @@ impl Access {
         Ok(())
     }
 
+    /// No token sets tags. Peers would omit those that the role of this node does not allow.
+    pub(super) fn require_tags<T: AsRef<[u8]>>(
+        &self,
+        tags: impl IntoIterator<Item = (T, T)>,
+    ) -> Result<(), Refusal> {
+        self.require(Need::RpcAuth)?;
+
+        let Some(role) = self.core.own_role() else { return Ok(()) };
+        Ok(tags.into_iter().try_for_each(|(key, value)| role.require_tag(key.as_ref(), value.as_ref()))?)
+    }
+
     /// A registration also needs the right for the service that it replaces.
     pub(super) fn require_registration(&self, id: &str, name: &str) -> Result<(), Refusal> {
         self.require(Need::Name(Right::Service, name))?;
+        if let Some(role) = self.core.own_role() {
+            role.require(serfdom::trust::Right::Service, name.as_bytes())?;
+        }
         if self.is_limited()
             && let Some(replaced) = self.service_name(id)
         {
@@ -188,8 +206,7 @@ impl Access {
     }
 
     fn record_service_change(&self, action: ServiceAction, id: &str) {
-        let name = self.token().map(|token| token.name.clone());
-        self.core.expect_service_change(id, action, name);
+        self.core.expect_service_change(id, action, self.token_name());
         self.log_write(action, id, 1);
     }
 

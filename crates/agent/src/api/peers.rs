@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use serfdom::trust::{Right, TrustError};
 use serfdom::{Events, Request};
-use serfdom_client::remote::maintenance::MaintenanceError;
+use serfdom_client::remote::maintenance::{ErrorKind, MaintenanceError};
 use serfdom_client::remote::queries::Watch;
 use serfdom_client::remote::wire::{MemberDrain, PROGRESS_WAIT, RestartRequest, WatchRequest, name};
 use tokio::time::timeout_at;
@@ -33,6 +34,8 @@ enum PeerCall {
     QueryProgress(u64),
     /// Attempts all checks once more.
     TestAvailability,
+    /// A hash of the roles and invitations that this agent has.
+    RecordsDigest,
 }
 
 /// Why a call is rejected. The text is the message for the caller.
@@ -46,6 +49,8 @@ enum PeerCallFailure {
     Keys(#[from] Rejection),
     #[error("the checks have not ended in time")]
     SlowChecks,
+    #[error(transparent)]
+    Trust(#[from] TrustError),
 }
 
 impl PeerCall {
@@ -63,8 +68,22 @@ impl PeerCall {
             name::QUERIES_PROGRESS => Self::QueryProgress(decode(body)?),
             name::QUERIES_TEST => Self::TestAvailability,
 
+            name::TRUST_DIGEST => Self::RecordsDigest,
             _ => return Err(InvalidCall::Unknown(name.to_owned())),
         })
+    }
+
+    /// Checks the role of the sender. The match has no default, so a new call must be added.
+    fn authorize(&self, core: &Core, request: &Request) -> Result<(), TrustError> {
+        match self {
+            Self::CheckKeys(_) | Self::BeginRotation(_) | Self::ApplyOrder(_) => {
+                core.authorize_call(request, None)
+            }
+            Self::Restart(_) | Self::Drain(_) => core.authorize_call(request, Some(Right::Maintain)),
+            // A watch has only the results of its sender's own query, which needs its right.
+            Self::WatchQuery(_) | Self::QueryProgress(_) => Ok(()),
+            Self::AgentStatus | Self::TestAvailability | Self::RecordsDigest => Ok(()),
+        }
     }
 }
 
@@ -89,6 +108,12 @@ async fn answer(core: Arc<Core>, request: Request) {
 async fn execute(core: &Core, request: &Request) -> Result<Vec<u8>, PeerCallFailure> {
     let (name, body) = split(&request.body).ok_or(PeerCallFailure::NoCall)?;
     let call = PeerCall::decode(name, body)?;
+    match (call.authorize(core, request), &call) {
+        (Err(error), PeerCall::Restart(_) | PeerCall::Drain(_)) => {
+            return Ok(encode(&Err::<(), _>(MaintenanceError::new(ErrorKind::Disabled, error))));
+        }
+        (result, _) => result?,
+    }
 
     Ok(match call {
         PeerCall::CheckKeys(excluded) => encode(&core.rotations().check(&excluded).await),
@@ -110,6 +135,7 @@ async fn execute(core: &Core, request: &Request) -> Result<Vec<u8>, PeerCallFail
         PeerCall::QueryProgress(id) => {
             encode(&core.query_results().progress(&request.from, id, PROGRESS_WAIT).await)
         }
+        PeerCall::RecordsDigest => encode(&core.records_digest()),
         PeerCall::TestAvailability => {
             let tested = timeout_at(request.deadline.into(), core.availability().test()).await;
             encode(&tested.map_err(|_| PeerCallFailure::SlowChecks)?.with_run_id(core.run_id()))

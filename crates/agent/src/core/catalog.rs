@@ -12,6 +12,7 @@ use tokio::task::yield_now;
 
 use self::follower::Follower;
 use self::warnings::Warnings;
+use super::trust::admitted;
 use crate::config::Config;
 use crate::model::catalog::{AWAITS_JOIN, AWAITS_SERVICES, Catalog, RoundTrips};
 use crate::model::locality::Locality;
@@ -130,7 +131,9 @@ impl LiveCatalog {
     /// The catalog with the statuses of `serf members`, also while the node is cut off.
     pub(crate) fn listed(&self) -> Arc<Catalog> {
         if self.serf.stats().gauges.cut_off {
-            Catalog::new(self.serf.name().to_string(), &self.serf.members(), self.awaits_members())
+            let members =
+                Vec::from_iter(self.serf.members().iter().filter_map(|it| admitted(&self.serf, it.clone())));
+            Catalog::new(self.serf.name().to_string(), &members, self.awaits_members())
                 .with_locality(self.locality())
         } else {
             self.get()
@@ -189,13 +192,14 @@ impl LiveCatalog {
         let mut members = Vec::with_capacity(listed.len());
         let mut unreachable = Vec::new();
         for (member, condition) in listed.into_iter().filter(|(member, _)| !is_silent(member)) {
+            let Some(member) = admitted(&self.serf, member) else { continue };
             if condition.is_unreachable {
                 unreachable.push((member.clone(), condition));
             }
             members.push(member);
         }
 
-        members.extend(silent);
+        members.extend(silent.into_iter().filter_map(|member| admitted(&self.serf, member)));
         Published { members, unreachable }
     }
 

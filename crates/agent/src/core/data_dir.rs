@@ -38,6 +38,10 @@ pub fn check_data_dir(loaded: &mut Loaded) {
         }
     }
 
+    if let Err(error) = serfdom::check_stored_trust(&loaded.config.node) {
+        loaded.report(Kind::Start, KEY, error, "");
+    }
+
     match check_services(&directory) {
         Ok(()) => {}
         Err(error @ (ReadError::File(_) | ReadError::Format { .. })) => {

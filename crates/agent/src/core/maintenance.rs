@@ -250,6 +250,7 @@ fn service_error(member: &Name, error: &RegistryError) -> MaintenanceError {
             let message = format!("the member '{member}' has no service with the ID '{id}'");
             MaintenanceError::new(ErrorKind::NotFound, message)
         }
+        RegistryError::Refused(_) => MaintenanceError::new(ErrorKind::Disabled, error),
         RegistryError::ShuttingDown | RegistryError::NotAnnounced(_) => {
             MaintenanceError::new(ErrorKind::Unanswered, error)
         }

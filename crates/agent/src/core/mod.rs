@@ -21,6 +21,7 @@ pub(crate) mod rendering;
 pub(crate) mod restart;
 pub(crate) mod summary;
 pub(crate) mod tokens;
+pub(crate) mod trust;
 pub(crate) mod values;
 
 use std::hash::{BuildHasher, RandomState};
@@ -55,7 +56,7 @@ use crate::history::{CheckErrors, History, ServiceAction, UnknownMember};
 use crate::model::handlers::EventHandlers;
 use crate::seeds::JoinList;
 use crate::support::logging::{Log, Watch};
-use crate::support::text::{logged_name, logged_payload};
+use crate::support::text::{logged_name, logged_payload, lossy};
 use crate::telemetry::Telemetry;
 use crate::templates::Template;
 
@@ -73,6 +74,8 @@ pub(crate) struct Core {
     catalog: Arc<LiveCatalog>,
     matcher: FilterMatcher,
     enforces_encryption: bool,
+    /// The label of the gossip, for invitations.
+    label: String,
     templates: NamedTemplates,
     tokens: Tokens,
     /// The handlers of the last reload, for [`Self::info`].
@@ -133,6 +136,7 @@ impl Core {
             catalog,
             matcher: FilterMatcher::default(),
             enforces_encryption: keys::enforces_encryption(config),
+            label: lossy(&config.node.serf.gossip.label),
             templates: NamedTemplates::new(&config.templates),
             tokens: Tokens::new(&config.tokens),
             event_handlers: watch::Sender::new(config.event_handlers.clone()),

@@ -53,29 +53,36 @@ impl ValueStore {
         }
     }
 
-    /// Puts or deletes a key, and waits until `copies` members have that. Returns a warning for the client.
+    /// Puts or deletes a key, and waits until `copies` members have that. Returns a warning for the client. The writer of
+    /// the value names the client's `token`.
     pub(crate) async fn write(
         &self,
         change: &Change,
         copies: usize,
+        token: Option<&str>,
     ) -> Result<Option<&'static str>, ValueError> {
-        self.write_to(self.serf.values().with_copies(copies), change).await
+        self.write_to(self.serf.values().with_copies(copies), change, token).await
     }
 
-    /// Like [`Self::write`], with the larger quotas of a restore.
+    /// Like [`Self::write`], with the larger quotas of a restore. A token gets no further room.
     pub(crate) async fn restore(
         &self,
         change: &Change,
         copies: usize,
+        token: Option<&str>,
     ) -> Result<Option<&'static str>, ValueError> {
-        self.write_to(self.serf.values().with_copies(copies).restoring(), change).await
+        let values = self.serf.values().with_copies(copies);
+        self.write_to(if token.is_none() { values.restoring() } else { values }, change, token).await
     }
 
     async fn write_to(
         &self,
         values: SharedValues<'_>,
         change: &Change,
+        token: Option<&str>,
     ) -> Result<Option<&'static str>, ValueError> {
+        let client = token.map(client_of);
+        let values = client.as_deref().map_or(values, |client| values.for_client(client));
         let result = match change.value() {
             Some(value) => values.with_flags(value.flags).put(&value.key, &*value.bytes).await,
             None => values.delete(change.key()).await,
@@ -188,12 +195,18 @@ impl Core {
     }
 
     /// Deletes the keys that begin with `prefix`. Returns their number.
-    pub(crate) async fn delete_values(&self, prefix: &str) -> Result<usize, ValueError> {
+    pub(crate) async fn delete_values(&self, prefix: &str, token: Option<&str>) -> Result<usize, ValueError> {
         let count = self.list_values(prefix).await?.len();
-        let result = self.serf.values().delete_prefix(prefix).await;
+        let (values, client) = (self.serf.values(), token.map(client_of));
+        let result =
+            client.as_deref().map_or(values, |client| values.for_client(client)).delete_prefix(prefix).await;
         self.values().explained(result)?;
 
         log::info!(target: "agent", "deleted shared values: prefix={} keys={count}", logged_name(prefix.as_bytes()));
         Ok(count)
     }
+}
+
+fn client_of(token: &str) -> String {
+    format!("token={token}")
 }

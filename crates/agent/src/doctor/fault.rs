@@ -132,6 +132,17 @@ faults! {
         "Remove that cause, or run `serf kv forget`. At the limit, new keys are rejected.";
     ValuesDropped { count: u64 }: "values-dropped", "It has dropped {count} shared value(s) that its cluster does not have.",
         "With a data directory, its log names a file with them. Restore those that you need with `serf kv import`.";
+    RefusedMessage { text: String, ago: u64 }: "refused", "Its check of roles has failed {ago}s ago: {text}.",
+        "Invite the sender, or extend its role with `serf trust role`. If it was stolen, run `serf revoke`.";
+    UnsignedValues { count: usize }: "unsigned-values", "Without 'trust_audit', it would drop {count} value(s) that no role allows.",
+        "Give all members their invitations, and then run `serf trust collect`.";
+    NoInvitation: "unverified", "It has no valid invitation, so a node that enforces roles ignores it.",
+        "Start it with a file from `serf invite`. HashiCorp's agents cannot have one.";
+    Unverified { reason: String }: "unverified", "A node that enforces roles ignores it: {reason}.",
+        "Compare `serf trust list` on both nodes, and read its log.";
+    BeyondRole { role: String, flags: String }: "beyond-role",
+        "It announces tags or services that its role '{role}' does not allow, so a node that enforces roles omits them.",
+        "If they are right, repeat `serf trust role {role}` with {flags}.";
     DataDir { problem: String }: "data-dir", "Its data directory has a fault: {problem}.",
         "Run `serf doctor` again afterwards.";
 }

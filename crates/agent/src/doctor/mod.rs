@@ -5,6 +5,7 @@ mod fault;
 mod probe;
 mod sites;
 mod sources;
+mod trust;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,7 +146,10 @@ pub(crate) async fn examine(
     }
     faults.extend(disk_problems.into_iter().flatten().map(|problem| Fault::DataDir { problem }));
 
-    for (name, fault) in values::of_members(&status) {
+    let (own, of_members) = trust::examine(serf, &members);
+    faults.extend(own);
+
+    for (name, fault) in values::of_members(&status).chain(of_members) {
         let Some(member) = serf.member(name.clone()) else { continue };
         let place = member.addr.to_string();
         if address.is_empty() || address == place || address.as_bytes() == name.as_bytes() {

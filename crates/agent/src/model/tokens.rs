@@ -3,6 +3,7 @@
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::INTERNAL_PREFIX;
+use serfdom::proto::serf::trust::{TrustError, covers_name, covers_prefix, is_pattern};
 use subtle::ConstantTimeEq;
 
 use crate::support::text::logged_name;
@@ -62,12 +63,13 @@ pub(crate) enum Need<'a> {
     RpcAuth,
 }
 
-/// A token lacks a right. The text is the message for the client. Its first words are Consul's.
+/// A token, or the role of this node, lacks a right. The text is the message for the client. Its first words are Consul's.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("Permission denied: the token '{token}' lacks {missing}")]
-pub(crate) struct Refusal {
-    token: String,
-    missing: String,
+pub(crate) enum Refusal {
+    #[error("Permission denied: the token '{token}' lacks {missing}")]
+    Token { token: String, missing: String },
+    #[error(transparent)]
+    Role(#[from] TrustError),
 }
 
 /// What is wrong with an entry, and the remedy.
@@ -97,8 +99,7 @@ impl Token {
 
         for right in [Right::Service, Right::Event, Right::Query, Right::Value, Right::ReadValue] {
             for pattern in self.patterns(right) {
-                let prefix = pattern.strip_suffix('*').unwrap_or(pattern);
-                if pattern.is_empty() || prefix.contains('*') {
+                if !is_pattern(pattern) {
                     return Err(InvalidToken::Pattern { right, pattern: pattern.clone() });
                 }
             }
@@ -124,7 +125,7 @@ impl Token {
             }
             Need::AnyToken | Need::RpcAuth => "a right that only rpc_auth has".to_owned(),
         };
-        Err(Refusal { token: self.name.clone(), missing })
+        Err(Refusal::Token { token: self.name.clone(), missing })
     }
 
     /// Refuses the default ID of a check of another service, which would block the registration of that service.
@@ -140,7 +141,7 @@ impl Token {
         let id = logged_name(id.as_bytes());
         let missing =
             format!("the right for the check ID '{id}' of another service; omit the prefix 'service:'");
-        Err(Refusal { token: self.name.clone(), missing })
+        Err(Refusal::Token { token: self.name.clone(), missing })
     }
 
     fn allows(&self, need: Need<'_>) -> bool {
@@ -151,10 +152,16 @@ impl Token {
             Need::Name(Right::Query, name) if name.as_bytes().starts_with(INTERNAL_PREFIX.as_ref()) => false,
             Need::Name(Right::Service, name) => {
                 let name = name.to_ascii_lowercase();
-                self.has_pattern(Right::Service, |pattern| covers_name(&pattern.to_ascii_lowercase(), &name))
+                self.has_pattern(Right::Service, |pattern| {
+                    covers_name(&pattern.to_ascii_lowercase(), name.as_bytes())
+                })
             }
-            Need::Name(right, name) => self.has_pattern(right, |pattern| covers_name(pattern, name)),
-            Need::Prefix(right, prefix) => self.has_pattern(right, |pattern| covers_prefix(pattern, prefix)),
+            Need::Name(right, name) => {
+                self.has_pattern(right, |pattern| covers_name(pattern, name.as_bytes()))
+            }
+            Need::Prefix(right, prefix) => {
+                self.has_pattern(right, |pattern| covers_prefix(pattern, prefix.as_bytes()))
+            }
         }
     }
 
@@ -172,14 +179,6 @@ impl Token {
             Right::ReadValue => &self.read_value,
         }
     }
-}
-
-fn covers_name(pattern: &str, name: &str) -> bool {
-    pattern == name || covers_prefix(pattern, name)
-}
-
-fn covers_prefix(pattern: &str, prefix: &str) -> bool {
-    pattern.strip_suffix('*').is_some_and(|start| prefix.starts_with(start))
 }
 
 /// The SHA-256 of a secret, in hexadecimal digits in lower case.

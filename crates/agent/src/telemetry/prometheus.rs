@@ -153,6 +153,7 @@ fn table(p: &mut Page, reading: &Reading) {
     p.dropped("snapshot", [("invalid", serf.snapshot_refused)]);
     p.dropped("state", [("full", serf.dropped_stream_messages), ("invalid", serf.state_refused)]);
     p.dropped("statsd", [("full", agent.dropped_samples)]);
+    p.dropped("trust", [("invalid", serf.trust_refused)]);
 
     // Clients
     p.counter("serf_rpc_connections_total", "RPC connections accepted.").value(agent.rpc_connections);

@@ -22,7 +22,7 @@ pub(crate) const COMMAND: Command = Command {
     ..Command::PLAIN
 };
 
-fn new_key() -> Result<String> {
+pub(super) fn new_key() -> Result<String> {
     // 32 bytes select AES-256.
     let mut key = [0; 32];
     getrandom::fill(&mut key).map_err(failed("Error reading random data"))?;

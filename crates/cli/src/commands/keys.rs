@@ -1,6 +1,6 @@
 //! `serf keys`: lists and changes the encryption keys of the cluster.
 
-mod rotate;
+pub(super) mod rotate;
 
 use serfdom_client::message::{KeyResponse, Status};
 

@@ -1,5 +1,6 @@
 //! The commands, one per file. They import what they have in common from this module.
 
+mod admin;
 mod agent;
 mod catalog;
 mod checks;
@@ -13,6 +14,7 @@ mod history;
 mod info;
 mod input;
 mod inventory;
+mod invite;
 mod join;
 mod keygen;
 mod keys;
@@ -26,11 +28,13 @@ mod query;
 mod reachability;
 mod render;
 mod restart;
+mod revoke;
 mod rtt;
 mod services;
 mod simulate;
 mod tags;
 mod token;
+mod trust;
 pub(crate) mod version;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,6 +67,7 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &history::COMMAND,
     &info::COMMAND,
     &inventory::COMMAND,
+    &invite::COMMAND,
     &join::COMMAND,
     &keygen::COMMAND,
     &keys::COMMAND,
@@ -75,11 +80,13 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &reachability::COMMAND,
     &render::COMMAND,
     &restart::COMMAND,
+    &revoke::COMMAND,
     &rtt::COMMAND,
     &services::COMMAND,
     &simulate::COMMAND,
     &tags::COMMAND,
     &token::COMMAND,
+    &trust::COMMAND,
     &version::COMMAND,
 ];
 

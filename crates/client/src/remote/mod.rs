@@ -42,6 +42,8 @@ mod verdict;
 #[doc(hidden)]
 pub mod duration_text;
 #[doc(hidden)]
+pub mod trust;
+#[doc(hidden)]
 pub mod wire;
 
 pub use self::call::CallError;

@@ -38,6 +38,11 @@ pub mod name {
     pub const SNAPSHOT_SERVICES: &str = "snapshot-services";
     pub const SNAPSHOT_LOCALITY: &str = "snapshot-locality";
 
+    pub const TRUST_STATUS: &str = "trust-status";
+    pub const TRUST_ACCESS: &str = "trust-access";
+    pub const TRUST_ADD: &str = "trust-add";
+    pub const TRUST_DIGEST: &str = "trust-digest";
+
     pub const VALUES_GET: &str = "values-get";
     pub const VALUES_WRITE: &str = "values-write";
     pub const VALUES_DELETE_PREFIX: &str = "values-delete-prefix";

@@ -10,7 +10,7 @@ use base64ct::{Base64, Encoding};
 use bytes::Bytes;
 use serde::Serialize;
 use serfdom::proto::serf::state::KEY_MAX;
-use serfdom::{Error, Serf, SharedValue, StateError};
+use serfdom::{Error, Failure, Serf, SharedValue, StateError};
 use serfdom_client::remote::values::{Change, Value, check_key};
 
 use super::blocking::{Answer, Source};
@@ -111,7 +111,7 @@ async fn write(cx: Context, key: Option<Path<String>>, body: Bytes) -> ApiResult
 
     let change = Change::Put(value);
     cx.access().require_keys(&[change.key()]).map_err(forbidden)?;
-    cx.core().values().write(&change, 1).await.map_err(value_error)?;
+    cx.core().values().write(&change, 1, cx.access().token_name().as_deref()).await.map_err(value_error)?;
     Ok(cx.json(&true))
 }
 
@@ -120,11 +120,15 @@ async fn delete(cx: Context, key: Option<Path<String>>) -> ApiResult {
 
     if cx.flag("recurse")? {
         cx.access().require_write("delete-prefix", Need::Prefix(Right::Value, &key)).map_err(forbidden)?;
-        cx.core().delete_values(&key).await.map_err(value_error)?;
+        cx.core().delete_values(&key, cx.access().token_name().as_deref()).await.map_err(value_error)?;
     } else {
         check_key(&key).map_err(state_error)?;
         cx.access().require_keys(&[key.as_str()]).map_err(forbidden)?;
-        cx.core().values().write(&Change::Delete(key), 1).await.map_err(value_error)?;
+        cx.core()
+            .values()
+            .write(&Change::Delete(key), 1, cx.access().token_name().as_deref())
+            .await
+            .map_err(value_error)?;
     }
     Ok(cx.json(&true))
 }
@@ -232,6 +236,7 @@ fn value_error(error: ValueError) -> ApiError {
             | StateError::TooManyKeys
             | StateError::TooManyDeletions,
         ) => StatusCode::PAYLOAD_TOO_LARGE,
+        ValueError::Node(Error::Failed(Failure::Trust(_))) => StatusCode::FORBIDDEN,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     (status, error.to_string())

@@ -254,6 +254,8 @@ fn announced_tags(core: &Core) -> Tags {
 
 /// Returns the warning of the change.
 async fn apply_tags(cx: &Context, delete: Vec<String>, set: Tags) -> ApiResult<Option<String>> {
+    cx.access().require_tags(&set).map_err(forbidden)?;
+
     match cx.core().local().change_tags(&delete, set).await {
         Ok(Changed::OtherTags) => Ok(None),
         Ok(Changed::Drain { warning }) => Ok(warning),

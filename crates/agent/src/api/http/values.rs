@@ -253,7 +253,13 @@ async fn write(cx: &Context, change: Change, parameters: &WriteParameters, heade
     }
 
     cx.access().require_keys(&[change.key()]).map_err(forbidden)?;
-    let warning = cx.core().values().write(&change, copies.unwrap_or(1)).await.map_err(value_error)?;
+    let token = cx.access().token_name();
+    let warning = cx
+        .core()
+        .values()
+        .write(&change, copies.unwrap_or(1), token.as_deref())
+        .await
+        .map_err(value_error)?;
     Ok(Json(WrittenValue { key: change.key().to_owned(), warning }).into_response())
 }
 

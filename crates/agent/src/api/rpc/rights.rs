@@ -29,10 +29,13 @@ pub(super) fn check_command(access: &Access, request: &Request) -> Result<(), Re
             access.require_write("query", Need::Name(Right::Query, &query.name.to_string()))
         }
 
+        Request::Tags(request) => {
+            access.require_tags(request.tags.iter().flatten().map(|(key, value)| (key, value)))
+        }
+
         Request::Join(_)
         | Request::Leave
         | Request::ForceLeave(_)
-        | Request::Tags(_)
         | Request::Stream(_)
         | Request::Respond(_)
         | Request::Monitor(_)
@@ -130,6 +133,9 @@ fn check_agent_call(access: &Access, call: &AgentCall) -> Result<(), RegistryErr
         AgentCall::RotateKey(_)
         | AgentCall::WaitForRotation(_)
         | AgentCall::RestartMember(_)
+        | AgentCall::TrustStatus
+        | AgentCall::ClusterAccess
+        | AgentCall::AddRecord(_)
         | AgentCall::Decide(_) => access.require(Need::RpcAuth)?,
     }
     Ok(())

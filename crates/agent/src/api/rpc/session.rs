@@ -219,12 +219,14 @@ impl Session {
             // A call may have several steps. A task completes it even if the connection is closed.
             Call::Agent(call) => {
                 let core = self.client.shared.core.clone();
-                let local = self.client.access.local();
-                let errors = self.client.access.check_errors();
-                tokio::spawn(
-                    async move { call_response(seq, calls::execute(&core, &local, call, errors).await) },
-                )
-                .await?
+                let access = &self.client.access;
+                let caller = calls::Caller {
+                    local: access.local(),
+                    errors: access.check_errors(),
+                    token: access.token_name(),
+                };
+                tokio::spawn(async move { call_response(seq, calls::execute(&core, caller, call).await) })
+                    .await?
             }
             Call::Query(call) => match self.streams.open_call(seq, call).await {
                 Ok(()) => return Ok(()),

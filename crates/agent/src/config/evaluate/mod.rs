@@ -14,6 +14,7 @@ mod sites;
 mod tasks;
 mod tls;
 mod tokens;
+mod trust;
 mod warnings;
 
 use super::address::HostNames;
@@ -28,6 +29,7 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     if settings.node_name.is_empty() {
         settings.node_name = node::host_name(collector);
     }
+    trust::set_default_keyring(collector, &mut settings);
     ignored_variables::warn(collector, sources, &settings);
 
     let event_handlers = tasks::event_handlers(collector, &settings);
@@ -59,6 +61,7 @@ pub(super) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     let locality = sites::locality(collector, &mut node.serf);
     node.serf.gossip.keys = files::keys(collector, &settings, key);
     node::validate_limits(collector, node.serf.clone());
+    trust::evaluate(collector, &settings, &mut node);
     files::validate_data_dir(collector);
     files::validate_snapshot(collector, &node);
 

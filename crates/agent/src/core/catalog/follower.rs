@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serfdom::proto::serf::Readiness;
+use serfdom::trust::{Right, Role};
 use serfdom::{MemberState, MemberUpdate, MemberUpdates, Name, Serf};
 
 use super::warnings::Warnings;
@@ -23,10 +24,18 @@ pub(super) struct Follower {
     updates: MemberUpdates,
     editor: Editor,
     warnings: Warnings,
-    /// The state from which the editor has the services of a member, and its problems. Empty states are left out.
-    states: BTreeMap<Name, (MemberState, Problems)>,
+    /// Empty states are left out.
+    states: BTreeMap<Name, Applied>,
     /// The catalog after the last step.
     latest: Arc<Catalog>,
+}
+
+/// What the editor has the services of a member from.
+#[derive(Default)]
+struct Applied {
+    state: MemberState,
+    problems: Problems,
+    role: Option<Role>,
 }
 
 impl Follower {
@@ -70,14 +79,20 @@ impl Follower {
     }
 
     fn apply(&mut self, update: MemberUpdate) {
-        let (previous, mut problems) = self.states.remove(&update.name).unwrap_or_default();
+        // Another role may allow the services that the editor lacks, so all are decoded again.
+        let applied = self.states.remove(&update.name).filter(|applied| applied.role == update.role);
         let Some(mut node) = update.member.as_ref().and_then(Node::of) else {
             self.warnings.set_announcement(&update.name, &[]);
             return self.editor.remove(&update.name);
         };
 
-        let mut announcement = self.editor.node(&update.name).map(Node::announcement).unwrap_or_default();
+        let known = self.editor.node(&update.name).filter(|_| applied.is_some());
+        let mut announcement = known.map(Node::announcement).unwrap_or_default();
+        let Applied { state: previous, mut problems, .. } = applied.unwrap_or_default();
         announcement.follow(&previous, &update.state, &mut problems);
+        if let Some(role) = &update.role {
+            announcement.services.retain(|service| role.allows(Right::Service, service.name.as_bytes()));
+        }
 
         let warnings: Vec<_> = if node.is_alive() {
             problems.values().take(WARNINGS_MAX).cloned().collect()
@@ -86,7 +101,7 @@ impl Follower {
         };
         self.warnings.set_announcement(&update.name, &warnings);
         if !update.state.is_empty() {
-            self.states.insert(update.name, (update.state, problems));
+            self.states.insert(update.name, Applied { state: update.state, problems, role: update.role });
         }
 
         if !update.is_silent {

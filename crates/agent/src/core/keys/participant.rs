@@ -117,8 +117,11 @@ impl Participant {
         let state = State { file, session: None };
 
         if let Some(exclusion) = state.incomplete() {
-            let flags = exclusion.flags();
-            log::warn!(target: "agent", "the keys are locked: complete `serf keys -rotate {flags}`");
+            let command = match exclusion.flags() {
+                flags if flags.is_empty() => "revoke".to_owned(),
+                flags => format!("keys -rotate {flags}"),
+            };
+            log::warn!(target: "agent", "the keys are locked: complete `serf {command}`");
         }
 
         Ok(Self { requires_encryption: enforces_encryption(config), state: Mutex::new(state) })
@@ -127,6 +130,10 @@ impl Participant {
     /// Whether the node must start with locked keys.
     pub(crate) fn starts_locked(&mut self) -> bool {
         self.state.get_mut().incomplete().is_some()
+    }
+
+    pub(super) async fn incomplete_exclusion(&self) -> BTreeSet<String> {
+        self.state.lock().await.incomplete().map(|exclusion| exclusion.excluded.clone()).unwrap_or_default()
     }
 
     pub(super) fn has_session(&self) -> bool {
@@ -274,5 +281,8 @@ impl Session {
 }
 
 fn shown(names: &BTreeSet<String>) -> String {
+    if names.is_empty() {
+        return "a revoked invitation".to_owned();
+    }
     list(names.iter().map(|name| logged_name(name.as_bytes())))
 }

@@ -50,10 +50,15 @@ impl<'a> Plan<'a> {
         plan.check_agents(&mut faults).await;
         faults.into_result()?;
 
-        if options.excluded.is_empty() {
+        if !plan.is_direct() {
             plan.check_keyring_files().await?;
         }
         Ok(plan)
+    }
+
+    /// Whether the key travels only in calls, and never through gossip.
+    pub(super) fn is_direct(&self) -> bool {
+        self.options.is_direct || !self.options.excluded.is_empty()
     }
 
     pub(super) fn queries(&self) -> KeyQueries<'_> {
@@ -68,7 +73,7 @@ impl<'a> Plan<'a> {
         let left = first_of(&self.left);
         let mut warnings =
             vec![format!("these members have left, and need the new key before they return: {left}")];
-        if !self.options.excluded.is_empty() {
+        if self.is_direct() {
             warnings.push(REPLACE_BEFORE_START.to_owned());
         }
         warnings
@@ -91,7 +96,7 @@ impl<'a> Plan<'a> {
     }
 
     fn select_recipients(&mut self, faults: &mut Faults) {
-        let is_direct = !self.options.excluded.is_empty();
+        let is_direct = self.is_direct();
         for member in self.serf.members().iter() {
             if self.is_excluded(member) {
                 continue;
@@ -156,11 +161,11 @@ impl<'a> Plan<'a> {
             faults.add(member, NO_KEYRING_FILE);
         }
         if let Some(error) = &readiness.write_error
-            && !excluded.is_empty()
+            && self.is_direct()
         {
             faults.add(member, format_args!("{}; move its keyring_file to its data_dir", printable(error)));
         }
-        if !readiness.requires_encryption && !excluded.is_empty() {
+        if !readiness.requires_encryption && self.is_direct() {
             let remedy = "set gossip_verify_incoming and gossip_verify_outgoing to true";
             faults.add(member, format_args!("allows unencrypted gossip, which needs no key; {remedy}"));
         }

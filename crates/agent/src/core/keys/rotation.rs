@@ -104,6 +104,11 @@ impl Rotations {
         self.participant.check(&self.serf, excluded, is_rotating).await
     }
 
+    /// The members of an exclusion that has begun on this agent, and is not complete.
+    pub(crate) async fn incomplete_exclusion(&self) -> BTreeSet<String> {
+        self.participant.incomplete_exclusion().await
+    }
+
     /// Locks the keys for the rotation of any agent. Returns the ID of its session.
     pub(crate) async fn begin(&self, excluded: BTreeSet<String>) -> Result<PublicKey, Rejection> {
         self.participant.begin(&self.serf, excluded).await
@@ -141,10 +146,10 @@ impl Rotation {
         let plan = Plan::check(&self.serf, &self.options).await?;
         self.announce(&plan);
 
-        if self.options.excluded.is_empty() {
-            self.through_gossip(&plan, &key).await?;
-        } else {
+        if plan.is_direct() {
             self.directly(&plan, &key).await?;
+        } else {
+            self.through_gossip(&plan, &key).await?;
         }
 
         log::info!(target: "agent", "key rotation: complete");

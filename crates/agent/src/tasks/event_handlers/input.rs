@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use serfdom::{Event, Member};
+use serfdom::{Event, Member, Name};
 use serfdom_client::remote::values::Change;
 use serfdom_proto::wire::tags::{self, Tags};
 
@@ -24,7 +24,9 @@ pub(super) struct HandlerEvent<'a> {
     /// The name of a user event or query.
     pub(super) name: &'a [u8],
     pub(super) ltime: u64,
-    payload: &'a [u8],
+    pub(super) payload: &'a [u8],
+    /// The verified sender of a user event or query.
+    pub(super) sender: Option<&'a Name>,
 }
 
 impl<'a> HandlerEvent<'a> {
@@ -37,6 +39,7 @@ impl<'a> HandlerEvent<'a> {
                 name: &[],
                 ltime: 0,
                 payload: &[],
+                sender: None,
             }),
             Event::User(user) => Some(Self {
                 kind: "user",
@@ -44,6 +47,7 @@ impl<'a> HandlerEvent<'a> {
                 name: user.name.as_bytes(),
                 ltime: user.ltime,
                 payload: &user.payload,
+                sender: None,
             }),
             Event::Query(query) => Some(Self {
                 kind: "query",
@@ -51,6 +55,7 @@ impl<'a> HandlerEvent<'a> {
                 name: query.name.as_bytes(),
                 ltime: query.ltime,
                 payload: &query.payload,
+                sender: None,
             }),
             _ => None,
         }
@@ -106,6 +111,9 @@ impl LocalNode {
             set("SERF_QUERY_LTIME", event.ltime.to_string().as_bytes());
         }
 
+        if let Some(sender) = event.sender {
+            set("SERF_SENDER", &shell_safe(sender.as_bytes()));
+        }
         if json {
             set("SERF_EVENT_JSON", b"1");
         }
@@ -148,8 +156,16 @@ impl LocalNode {
     }
 
     /// Formats an event and this node as one line of JSON.
-    pub(super) fn json(&self, event: &Event) -> Vec<u8> {
-        self.json_line(EventDocument::of(event))
+    pub(super) fn json(&self, event: &Event, sender: Option<&Name>) -> Vec<u8> {
+        #[derive(Serialize)]
+        struct Document<T> {
+            #[serde(flatten)]
+            event: T,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            sender: Option<String>,
+        }
+
+        self.json_line(Document { event: EventDocument::of(event), sender: sender.map(Name::to_string) })
     }
 
     fn json_line(&self, event: impl Serialize) -> Vec<u8> {
@@ -315,7 +331,14 @@ mod tests {
             let payload = stdin.as_slice();
             let named = |kind, name: &str, ltime: &str| {
                 let ltime = theirs[ltime].parse().expect("a time");
-                HandlerEvent { kind, members: &[], name: theirs[name].as_bytes(), ltime, payload }
+                HandlerEvent {
+                    sender: None,
+                    kind,
+                    members: &[],
+                    name: theirs[name].as_bytes(),
+                    ltime,
+                    payload,
+                }
             };
             let input = match kind {
                 "user" => named("user", "SERF_USER_EVENT", "SERF_USER_LTIME"),
@@ -420,7 +443,7 @@ mod tests {
         let members = vec![member("n\t1", "127.0.0.1", &tags(&[("k", "v,w=x\n")]))];
         let event = Event::Member(MemberEvent { kind: MemberEventKind::Join, members });
         assert_eq!(
-            String::from_utf8(node.json(&event)).expect("JSON is text"),
+            String::from_utf8(node.json(&event, None)).expect("JSON is text"),
             concat!(
                 r#"{"event":"member-join","members":[{"name":"n\t1","addr":"127.0.0.1:7946","port":7946,"#,
                 r#""tags":{"k":"v,w=x\n"},"status":"alive","protocol":{"max":0,"min":0,"version":0}}],"#,

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
-use serfdom::{Event, Events, Serf};
+use serfdom::{Event, Events, Name, Serf};
 use serfdom_client::remote::queries::{HandlerResult, HandlerStatus, OUTPUT_MAX};
 use serfdom_proto::wire::tags;
 use tokio::sync::watch;
@@ -140,7 +140,8 @@ struct Job {
 }
 
 enum Cause {
-    Event(Arc<Event>),
+    /// With its verified sender.
+    Event(Arc<Event>, Option<Name>),
     Values(ValuesEvent),
 }
 
@@ -219,9 +220,16 @@ impl Runner {
     /// Logs an event, and queues all handlers whose filter matches it.
     fn enqueue(&mut self, event: Arc<Event>) {
         let Some(input) = HandlerEvent::of(&event) else { return };
+        let sender = self.sender_of(&event);
+        let from =
+            sender.as_ref().map(|name| format!(" from={}", logged_name(name.as_bytes()))).unwrap_or_default();
         match input.kind {
-            "user" => log::info!(target: "agent", "Received event: user-event: {}", logged_name(input.name)),
-            "query" => log::info!(target: "agent", "Received event: query: {}", logged_name(input.name)),
+            "user" => {
+                log::info!(target: "agent", "Received event: user-event: {}{from}", logged_name(input.name))
+            }
+            "query" => {
+                log::info!(target: "agent", "Received event: query: {}{from}", logged_name(input.name))
+            }
             kind => log::info!(target: "agent", "Received event: {kind}"),
         }
 
@@ -256,7 +264,7 @@ impl Runner {
             };
 
             let job = Job {
-                cause: Cause::Event(event),
+                cause: Cause::Event(event, sender.clone()),
                 handlers: handlers.clone(),
                 majority: conditions.majority(),
                 result,
@@ -266,6 +274,15 @@ impl Runner {
                 self.telemetry.count(|agent| agent.dropped_handler_events += dropped);
                 self.drops.log(format_args!("script '{script}' is too slow: dropped its oldest event"));
             }
+        }
+    }
+
+    /// The verified sender of a user event or a query. The audit mode accepts queries with any name as their source.
+    fn sender_of(&self, event: &Event) -> Option<Name> {
+        match event {
+            Event::User(event) => self.serf.trust().sender_of(event),
+            Event::Query(query) => self.serf.trust().is_enforcing().then(|| query.source.clone()),
+            _ => None,
         }
     }
 
@@ -288,11 +305,12 @@ impl Runner {
 
         let kept = if job.result.is_some() { OUTPUT_MAX } else { KEPT_MAX };
         let run = match &job.cause {
-            Cause::Event(event) => {
+            Cause::Event(event, sender) => {
                 // All queued events have an input.
-                let input = HandlerEvent::of(event).unwrap_or_default();
+                let input =
+                    HandlerEvent { sender: sender.as_ref(), ..HandlerEvent::of(event).unwrap_or_default() };
                 let environment = self.local.environment(&input, json);
-                let stdin = if json { self.local.json(event) } else { input.text() };
+                let stdin = if json { self.local.json(event, sender.as_ref()) } else { input.text() };
                 ScriptRun { script, kind: input.kind, environment, stdin, timeout, kept }
             }
             Cause::Values(event) => {
@@ -323,7 +341,7 @@ impl Runner {
             let ended = run.execute(input_guard, serf.closed()).await;
             telemetry.record_script_run(&run.script, start.elapsed());
 
-            if let Cause::Event(event) = &job.cause
+            if let Cause::Event(event, _) = &job.cause
                 && let Event::Query(query) = &**event
                 && let Some(response) = ended.response
                 && let Err(error) = query.respond(response).await

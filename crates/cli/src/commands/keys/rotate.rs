@@ -1,6 +1,7 @@
 //! `serf keys -rotate`: starts a rotation in the agent, and shows its progress.
 
 use serde_json::{Value, json};
+use serfdom_client::Client;
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::keys::{self, Options, Progress, Recipient, Step};
 
@@ -15,16 +16,7 @@ pub(super) async fn run(flags: &Flags, out: &mut Output) -> Result {
     let options = options(flags)?;
     let agent = connect(flags).await?;
 
-    let mut progress = keys::rotate(&agent, &options).await.map_err(not_started)?;
-    let mut shown = 0;
-    loop {
-        print_steps(&progress, shown, out);
-        shown = progress.steps.len();
-        if progress.has_ended {
-            break;
-        }
-        progress = keys::wait(&agent, &progress).await.map_err(interrupted)?;
-    }
+    let progress = follow(&agent, &options, out).await.map_err(Failure::on_stderr)?;
 
     if out.is_json {
         out.report("", &document(&options, &progress));
@@ -33,6 +25,25 @@ pub(super) async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
     progress.warnings.iter().for_each(|warning| info::warn(warning));
     exit_code(progress.errors.is_empty())
+}
+
+/// Starts a rotation, and prints its steps until it has ended.
+pub(in crate::commands) async fn follow(
+    agent: &Client,
+    options: &Options,
+    out: &mut Output,
+) -> Result<Progress> {
+    let mut progress = keys::rotate(agent, options).await.map_err(not_started)?;
+
+    let mut shown = 0;
+    loop {
+        print_steps(&progress, shown, out);
+        shown = progress.steps.len();
+        if progress.has_ended {
+            return Ok(progress);
+        }
+        progress = keys::wait(agent, &progress).await.map_err(interrupted)?;
+    }
 }
 
 fn options(flags: &Flags) -> Result<Options> {
@@ -61,12 +72,12 @@ fn not_started(error: CallError) -> Failure {
         }
         error => escape_control(error.to_string()),
     };
-    Failure::from(format!("Error rotating the key: {reason}")).on_stderr()
+    format!("Error rotating the key: {reason}").into()
 }
 
 fn interrupted(error: CallError) -> Failure {
     let reason = escape_control(error.to_string());
-    Failure::from(format!("Error following the rotation: {reason}\n{RUN_AGAIN}")).on_stderr()
+    format!("Error following the rotation: {reason}\n{RUN_AGAIN}").into()
 }
 
 /// Prints the steps after the first `shown`.
@@ -82,13 +93,17 @@ fn print_steps(progress: &Progress, shown: usize, out: &mut Output) {
     }
 }
 
+pub(in crate::commands) fn print_success(options: &Options, progress: &Progress, out: &mut Output) {
+    let members = counted(progress.recipients.len() as u64, "member");
+    out.line_unless_json(format!("==> Successfully replaced the key on {members}!"));
+    for name in &options.excluded {
+        out.line_unless_json(out.with_name("==> Removed ", name, " from the cluster."));
+    }
+}
+
 fn print_result(options: &Options, progress: &Progress, out: &mut Output) {
     if progress.is_rotated {
-        let members = counted(progress.recipients.len() as u64, "member");
-        out.line(format!("==> Successfully replaced the key on {members}!"));
-        for name in &options.excluded {
-            out.line(out.with_name("==> Removed ", name, " from the cluster."));
-        }
+        print_success(options, progress, out);
     }
 
     for error in &progress.errors {

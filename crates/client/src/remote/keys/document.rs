@@ -14,6 +14,10 @@ pub struct Options {
     pub excluded: BTreeSet<String>,
     /// Whether members that do not report a keyring file, such as HashiCorp's agents, count as having one.
     pub assume_keyring_files: bool,
+    /// Whether the key stays out of gossip also without an excluded member. An unused invitation has the old key too.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_direct: bool,
 }
 
 /// A step of a rotation. All members complete a step before the next one begins.

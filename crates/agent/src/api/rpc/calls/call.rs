@@ -69,6 +69,10 @@ pub(in crate::api::rpc) enum AgentCall {
     FlushValues(CopiesRequest),
     ValueStatus,
     Decide(Decision),
+    TrustStatus,
+    ClusterAccess,
+    /// A record of the admin key, in base64.
+    AddRecord(String),
 }
 
 /// A call that follows the handlers of a query, or the return of members to service.
@@ -115,6 +119,10 @@ impl Call {
             name::SERVICES_DEREGISTER => Self::Agent(AgentCall::Deregister(decode(body)?)),
             name::SERVICES_REPORT => Self::Agent(AgentCall::Report(decode(body)?)),
             name::SERVICES_DRAIN => Self::Agent(AgentCall::Drain(decode(body)?)),
+
+            name::TRUST_STATUS => Self::Agent(AgentCall::TrustStatus),
+            name::TRUST_ACCESS => Self::Agent(AgentCall::ClusterAccess),
+            name::TRUST_ADD => Self::Agent(AgentCall::AddRecord(decode(body)?)),
 
             name::VALUES_GET => Self::Agent(AgentCall::GetValue(decode(body)?)),
             name::VALUES_WRITE => Self::Agent(AgentCall::WriteValues(decode(body)?)),

@@ -18,8 +18,18 @@ use crate::core::Core;
 use crate::core::local::handle::LocalNode;
 use crate::history::CheckErrors;
 
-/// `local` is this node with the rights of the client.
-pub(super) async fn execute(core: &Core, local: &LocalNode, call: AgentCall, errors: CheckErrors) -> Outcome {
+/// What a call keeps of its client, because it completes even if the connection closes.
+pub(super) struct Caller {
+    /// This node with the rights of the client.
+    pub(super) local: LocalNode,
+    pub(super) errors: CheckErrors,
+    /// The name of its token, unless it has all rights.
+    pub(super) token: Option<String>,
+}
+
+pub(super) async fn execute(core: &Core, caller: Caller, call: AgentCall) -> Outcome {
+    let (local, errors, token) = (&caller.local, caller.errors, caller.token.as_deref());
+
     match call {
         AgentCall::MemberHealth(name) => health::of_member(core, name, errors).await,
         AgentCall::Problems => health::problems(core, errors).await,
@@ -51,17 +61,21 @@ pub(super) async fn execute(core: &Core, local: &LocalNode, call: AgentCall, err
         AgentCall::Drain(drain) => services::drain(local, drain).await,
 
         AgentCall::GetValue(request) => values::get(core, &request.key).await,
-        AgentCall::WriteValues(request) => Ok(encode(&values::write_all(core, request).await)),
-        AgentCall::DeleteValues(request) => Ok(encode(&core.delete_values(&request.prefix).await?)),
+        AgentCall::WriteValues(request) => Ok(encode(&values::write_all(core, request, token).await)),
+        AgentCall::DeleteValues(request) => Ok(encode(&core.delete_values(&request.prefix, token).await?)),
         AgentCall::GetVersion(request) => values::get_version(core, &request.key).await,
         AgentCall::ValueHistory(request) => Ok(encode(&core.value_history(&request.key).await?)),
-        AgentCall::RestoreValues(request) => Ok(encode(&values::restore_all(core, request).await)),
-        AgentCall::RevertValues(request) => values::revert_prefix(core, request).await,
+        AgentCall::RestoreValues(request) => Ok(encode(&values::restore_all(core, request, token).await)),
+        AgentCall::RevertValues(request) => values::revert_prefix(core, request, token).await,
         AgentCall::CheckCopies(request) => {
             values::confirmation(core.values().check_copies(request.copies).await)
         }
         AgentCall::FlushValues(request) => values::confirmation(core.values().flush(request.copies).await),
         AgentCall::ValueStatus => Ok(encode(&core.value_status().await)),
         AgentCall::Decide(decision) => values::confirmation(core.values().decide(decision).await),
+
+        AgentCall::TrustStatus => Ok(encode(&core.trust_status().await)),
+        AgentCall::ClusterAccess => Ok(encode(&core.cluster_access())),
+        AgentCall::AddRecord(record) => Ok(encode(&core.add_record(&record).await?)),
     }
 }

@@ -33,20 +33,20 @@ pub(super) fn confirmation(result: Result<(), ValueError>) -> Outcome {
 }
 
 /// The writes run at the same time, so that they share a sync of the disk.
-pub(super) async fn write_all(core: &Core, request: WriteRequest<Change>) -> Written {
+pub(super) async fn write_all(core: &Core, request: WriteRequest<Change>, token: Option<&str>) -> Written {
     let WriteRequest { changes, copies } = request;
-    let results = join_all(changes.iter().map(|change| core.values().write(change, copies))).await;
+    let results = join_all(changes.iter().map(|change| core.values().write(change, copies, token))).await;
     summary(&changes, results)
 }
 
 /// Like [`write_all`], with the larger quotas of a restore.
-pub(super) async fn restore_all(core: &Core, request: WriteRequest<Change>) -> Written {
+pub(super) async fn restore_all(core: &Core, request: WriteRequest<Change>, token: Option<&str>) -> Written {
     let WriteRequest { changes, copies } = request;
-    let results = join_all(changes.iter().map(|change| core.values().restore(change, copies))).await;
+    let results = join_all(changes.iter().map(|change| core.values().restore(change, copies, token))).await;
     summary(&changes, results)
 }
 
-pub(super) async fn revert_prefix(core: &Core, request: RevertRequest) -> Outcome {
+pub(super) async fn revert_prefix(core: &Core, request: RevertRequest, token: Option<&str>) -> Outcome {
     let deleted = core.deleted_values(&request.prefix, request.since).await?;
     // A repeated revert must not go on to an older deletion, which may have been intended.
     if request.since.is_none()
@@ -64,7 +64,7 @@ pub(super) async fn revert_prefix(core: &Core, request: RevertRequest) -> Outcom
         let results = if request.is_dry_run {
             Vec::new()
         } else {
-            join_all(changes.iter().map(|change| core.values().restore(change, 1))).await
+            join_all(changes.iter().map(|change| core.values().restore(change, 1, token))).await
         };
 
         reverted.count += changes.len() - results.iter().filter(|result| result.is_err()).count();

@@ -1,0 +1,184 @@
+//! Invitations and roles: what the commands read, the records that they add, and the rights of this node and its peers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base64ct::{Base64, Encoding};
+use serfdom::proto::serf::Readiness;
+use serfdom::proto::serf::trust::Record;
+use serfdom::trust::{Right, Role, TrustError};
+use serfdom::{Error, Failure, Member, Name, Request, Serf, Status};
+use serfdom_client::remote::trust::{self as document, Access, Added};
+use serfdom_client::remote::wire::name;
+use tokio::time::{Instant, sleep};
+
+use super::Core;
+use super::peers;
+use super::values::error::ValueError;
+use crate::support::text::lossy;
+
+/// The number of join addresses in an invitation.
+const SEEDS_MAX: usize = 5;
+
+/// The number of keys that a result names. All keys of a cluster would not fit into a response.
+const NAMED_KEYS_MAX: usize = 1000;
+
+/// How long the agent waits for a peer to have a record. Gossip usually takes milliseconds.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
+const CONFIRMATION_PAUSE: Duration = Duration::from_millis(20);
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Core {
+    /// `None` if the agent has no identity. The result has the members and the records of a node that has caught up.
+    pub(crate) async fn trust_status(&self) -> Option<document::Status> {
+        self.serf.wait_for_readiness(Readiness::HasState).await;
+        let trust = self.serf.trust();
+        let status = trust.status()?;
+
+        let mut verified = BTreeMap::<u64, Vec<document::Member>>::new();
+        let mut unverified = Vec::new();
+        for member in self.members().iter() {
+            let listed = |reason| document::Member {
+                name: lossy(member.name.as_bytes()),
+                status: member.status.to_string(),
+                reason,
+            };
+            match trust.member(&member.name) {
+                Some(Ok(found)) => verified.entry(found.invitation).or_default().push(listed(None)),
+                Some(Err(error)) => unverified.push(listed(Some(why_unverified(&error)))),
+                None => {}
+            }
+        }
+
+        let invitations = status.invitations.into_iter().map(|invitation| document::Invitation {
+            id: shown_id(invitation.id),
+            members: verified.remove(&invitation.id).unwrap_or_default(),
+            names: invitation.names,
+            role: invitation.role,
+        });
+        Some(document::Status {
+            cluster: shown_id(status.cluster),
+            audit: status.is_audit,
+            invitation: shown_id(status.own.id),
+            roles: status.roles.iter().map(|role| (role.name().to_owned(), rights_of(role))).collect(),
+            invitations: invitations.collect(),
+            revoked: status.revoked.into_iter().map(shown_id).collect(),
+            unverified,
+            invalid_values: status.invalid_values,
+            excluded: self.rotations.incomplete_exclusion().await,
+            next_role_stamp: trust.next_role_stamp(),
+            next_floor: trust.next_floor(),
+        })
+    }
+
+    /// What an invitation needs beside its identity. This node is the first seed.
+    pub(crate) fn cluster_access(&self) -> Access {
+        let members = self.members();
+        let live =
+            members.iter().filter(|member| member.status == Status::Alive && member.name != *self.name());
+        let peers = live.filter_map(|member| admitted(&self.serf, member.clone())).map(|member| member.addr);
+        let seeds = [self.serf.advertise_addr().clone()].into_iter().chain(peers).take(SEEDS_MAX);
+
+        let keys = self.serf.keys().local();
+        Access {
+            key: keys.first().map(|key| Base64::encode_string(key.as_bytes())).unwrap_or_default(),
+            label: self.label.clone(),
+            seeds: seeds.map(|address| address.to_string()).collect(),
+        }
+    }
+
+    /// Adds a record in base64, and waits until another member has it with the values that were signed anew.
+    pub(crate) async fn add_record(&self, encoded: &str) -> Result<Added, ValueError> {
+        let record = Base64::decode_vec(encoded).ok().and_then(|bytes| Record::from_bytes(&bytes));
+        let invalid = || TrustError::Invalid("the record is damaged, or needs a later agent".into());
+        let record = record.ok_or_else(|| ValueError::Node(Error::Failed(Failure::Trust(invalid()))))?;
+
+        self.serf.wait_for_readiness(Readiness::HasState).await;
+        let key = record.key().clone();
+        let result = self.serf.trust().add_record(record).await;
+        let mut keys = result.map_err(|error| ValueError::of(&self.serf, error))?;
+        let count = keys.len();
+        log::info!(target: "agent", "added a record of the admin key: record={key} signed_values={count}");
+
+        keys.truncate(NAMED_KEYS_MAX);
+        Ok(Added { count, keys, unconfirmed: self.await_peer().await.err() })
+    }
+
+    /// Waits until a verified peer has the records and the values of this node, if one is alive.
+    async fn await_peer(&self) -> Result<(), String> {
+        let members = self.serf.trust().members().into_iter().map(|verified| verified.member);
+        let is_peer = |member: &Member| member.status == Status::Alive && member.name != *self.name();
+        let peers: Vec<Name> =
+            members.filter(|it| is_peer(it) && it.accepts_calls()).map(|it| it.name).collect();
+        if peers.is_empty() {
+            return Ok(());
+        }
+
+        let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
+        for peer in peers.iter().cycle() {
+            let theirs =
+                peers::call::<Option<u64>>(&self.serf, peer, name::TRUST_DIGEST, &(), CALL_TIMEOUT).await;
+            if theirs.is_ok_and(|theirs| theirs == self.records_digest()) {
+                break;
+            }
+            if Instant::now() >= deadline {
+                return Err(format!("no member has confirmed the record within {CONFIRMATION_TIMEOUT:?}"));
+            }
+            sleep(CONFIRMATION_PAUSE).await;
+        }
+        self.values.flush(2).await.map_err(|error| error.to_string())
+    }
+
+    pub(crate) fn records_digest(&self) -> Option<u64> {
+        self.serf.trust().status().map(|status| status.digest)
+    }
+
+    /// Checks that the sender of a call has the role `admin`, or else `right` for the name of this node.
+    pub(crate) fn authorize_call(&self, request: &Request, right: Option<Right>) -> Result<(), TrustError> {
+        let Some(role) = &request.role else { return Ok(()) };
+        let result = match right {
+            Some(right) => role.require(right, self.name().as_bytes()),
+            None => role.require_admin(),
+        };
+
+        let Err(error) = result else { return Ok(()) };
+        self.serf.trust().record_refusal(request.from.clone(), error.clone());
+        if self.serf.trust().is_enforcing() { Err(error) } else { Ok(()) }
+    }
+
+    /// The role that peers hold this node to. `None` if it enforces none, or has not received its own yet.
+    pub(crate) fn own_role(&self) -> Option<Role> {
+        let trust = self.serf.trust();
+        let own = trust.is_enforcing().then(|| trust.member(self.name()))??;
+        Some(own.ok()?.role)
+    }
+}
+
+/// A member as service discovery may use it. A node that enforces roles admits only verified ones, with their signed tags.
+pub(crate) fn admitted(serf: &Serf, member: Member) -> Option<Member> {
+    if !serf.trust().is_enforcing() {
+        return Some(member);
+    }
+
+    let verified = serf.trust().member(&member.name)?.ok()?;
+    Some(Member { status: member.status, ..verified.member })
+}
+
+pub(crate) fn why_unverified(error: &TrustError) -> String {
+    match error {
+        TrustError::Unsigned => "it has no valid invitation".to_owned(),
+        _ => error.to_string(),
+    }
+}
+
+fn rights_of(role: &Role) -> BTreeMap<String, Vec<String>> {
+    let mut rights = BTreeMap::<String, Vec<String>>::new();
+    for (right, pattern) in role.patterns() {
+        rights.entry(right.to_string()).or_default().push(pattern.to_owned());
+    }
+    rights
+}
+
+fn shown_id(id: u64) -> String {
+    format!("{id:016x}")
+}

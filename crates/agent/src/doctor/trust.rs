@@ -1,0 +1,61 @@
+//! The findings about invitations and roles. They need no probes.
+
+use std::time::Duration;
+
+use serfdom::trust::{Right, TrustError, VerifiedMember};
+use serfdom::{Member, Name, Serf, Status};
+
+use super::fault::Fault;
+use crate::model::service::announcement::Announcement;
+use crate::support::text::{list, logged_name};
+
+/// An older refusal is no finding.
+const REFUSAL_AGE_MAX: Duration = Duration::from_secs(5 * 60);
+
+/// Most tags and services of a member that a finding names.
+const NAMED_MAX: usize = 8;
+
+/// Returns the faults of this node, and those of live members.
+pub(super) fn examine<'a>(serf: &Serf, members: &'a [Member]) -> (Vec<Fault>, Vec<(&'a Name, Fault)>) {
+    let Some(status) = serf.trust().status() else { return Default::default() };
+
+    let recent = status.refusals.into_iter().filter(|(_, age)| *age <= REFUSAL_AGE_MAX);
+    let mut own: Vec<Fault> =
+        recent.map(|(text, age)| Fault::RefusedMessage { text, ago: age.as_secs() }).collect();
+    if status.is_audit && status.invalid_values > 0 {
+        own.push(Fault::UnsignedValues { count: status.invalid_values });
+    }
+
+    let mut of_members = Vec::new();
+    for member in members.iter().filter(|member| member.status == Status::Alive) {
+        let fault = match serf.trust().member(&member.name) {
+            Some(Ok(verified)) => beyond_role(serf, verified),
+            Some(Err(TrustError::Unsigned)) => Some(Fault::NoInvitation),
+            Some(Err(error)) => Some(Fault::Unverified { reason: error.to_string() }),
+            None => None,
+        };
+        of_members.extend(fault.map(|fault| (&member.name, fault)));
+    }
+    (own, of_members)
+}
+
+fn beyond_role(serf: &Serf, verified: VerifiedMember) -> Option<Fault> {
+    let VerifiedMember { member, role, omitted_tags, .. } = verified;
+    let state = serf.member_states().get(member.name).ok().flatten().unwrap_or_default();
+
+    let mut flags: Vec<String> = omitted_tags.iter().map(|tag| flag_for_tag(tag)).collect();
+    for service in Announcement::decode(&state).services {
+        if !role.allows(Right::Service, service.name.as_bytes()) {
+            flags.push(format!("-service={}", service.name));
+        }
+    }
+    flags.sort_unstable();
+    flags.dedup();
+
+    let named = flags.iter().take(NAMED_MAX).map(|flag| logged_name(flag.as_bytes()));
+    (!flags.is_empty()).then(|| Fault::BeyondRole { role: role.name().to_owned(), flags: list(named) })
+}
+
+fn flag_for_tag(tag: &str) -> String {
+    if tag.starts_with("service=") { format!("-{tag}") } else { format!("-tag={tag}") }
+}

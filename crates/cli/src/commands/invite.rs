@@ -1,0 +1,102 @@
+//! `serf invite`: prints the configuration file with which a machine joins.
+
+use serfdom::proto::serf::trust::{covers_name, covers_prefix};
+use serfdom::trust::create_credential;
+use serfdom_client::remote::trust::{Access, Status};
+use serfdom_client::remote::wire::name;
+
+use super::admin::{ADMIN_KEY, Admin, JOIN, call, invitation_file, require_confirmation};
+use super::*;
+
+pub(crate) const COMMAND: Command = Command {
+    name: "invite",
+    synopsis: "Prints the file with which a machine joins",
+    usage: "NAME -role=ROLE [options] > FILE",
+    about: "Print an invitation: a configuration file with the name, the encryption key, the join addresses and the \
+        identity of a member. On the new machine, run `serf agent -config-file=FILE -data-dir=DIR`. The file is a \
+        secret. It never expires, and a reinstalled machine uses it again.\n\
+        A NAME that ends with * invites a group: any number of machines whose host names begin with it. A group is \
+        revoked as a whole. The agent needs the role admin. `serf trust` creates the admin key and the roles.",
+    has_trailing_flags: true,
+    handles_data: true,
+    flags: &[
+        Flag::text("role", "ROLE").help("Give the machine this role: admin, or one from `serf trust role`."),
+        JOIN,
+        ADMIN_KEY,
+    ],
+    failure: "The role does not exist, the name belongs to another role, or the agent has rejected the invitation.",
+    examples: &[
+        ("serf invite web-3 -role=web > web-3.json", "Invite one machine."),
+        ("serf invite 'web-*' -role=web -join=serf.example.com > web.json", "Invite a group that scales."),
+    ],
+    run: |flags, out| block_on(run(flags, out)),
+    ..Command::PLAIN
+};
+
+async fn run(flags: &Flags, out: &mut Output) -> Result {
+    let role = flags.text("role");
+    let ([names], false) = (flags.arguments.as_slice(), role.is_empty()) else {
+        return Err(Failure::Usage(
+            "Write one name and its role, as in `serf invite web-3 -role=web`.".into(),
+        ));
+    };
+
+    let admin = Admin::connect(flags).await?;
+    let credential = create_credential(&admin.key, &names.to_string(), &role).map_err(failed("Error"))?;
+    check(&admin.status, &credential.invitation().names, &role)?;
+    let access: Access = call(&admin.agent, name::TRUST_ACCESS, &()).await?;
+
+    let added = admin.add(credential.record()).await?;
+    out.line(invitation_file(flags, &credential, access));
+    if admin.status.audit {
+        note(
+            "this agent has 'trust_audit'. Set it on the invited machine too, until all members have invitations.",
+        );
+    }
+    require_confirmation(&added)
+}
+
+/// One name has one role. Otherwise a stolen member could take the name, and the DNS records, of a member with more rights.
+fn check(status: &Status, names: &str, role: &str) -> Result {
+    if !status.roles.contains_key(role) {
+        let roles = Vec::from_iter(status.roles.keys().cloned()).join(", ");
+        return Err(format!(
+            "There is no role '{role}'. Define it with `serf trust role {role}`, or use one of: {roles}."
+        )
+        .into());
+    }
+
+    match status.invitations.iter().find(|other| other.role != role && overlap(names, &other.names)) {
+        Some(other) => Err(format!(
+            "'{names}' overlaps the invitation '{}', which has the role '{}'. Choose another name, or run `serf revoke {}`.",
+            other.names, other.role, other.id
+        )
+        .into()),
+        None => Ok(()),
+    }
+}
+
+/// Whether two patterns match a common name, in any case of letters.
+fn overlap(a: &str, b: &str) -> bool {
+    let [a, b] = [a, b].map(str::to_lowercase);
+    let covers = |outer: &str, inner: &str| match inner.strip_suffix('*') {
+        Some(prefix) => covers_prefix(outer, prefix.as_bytes()),
+        None => covers_name(outer, inner.as_bytes()),
+    };
+    covers(&a, &b) || covers(&b, &a)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_overlap_in_any_case_and_order() {
+        for (a, b) in [("web-1", "WEB-1"), ("web-*", "Web-1"), ("web-*", "w*"), ("*", "db")] {
+            assert!(overlap(a, b) && overlap(b, a), "{a} {b}");
+        }
+        for (a, b) in [("web-1", "web-10"), ("web-*", "web"), ("web-*", "db-*")] {
+            assert!(!overlap(a, b) && !overlap(b, a), "{a} {b}");
+        }
+    }
+}

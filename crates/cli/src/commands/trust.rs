@@ -1,0 +1,145 @@
+//! `serf trust`: creates the admin key, defines roles, lists invitations, and collects deletions.
+
+mod init;
+mod list;
+
+use serfdom::proto::serf::trust::{covers_name, covers_prefix};
+use serfdom::trust::{Right, Role};
+use serfdom_client::remote::trust::{Added, Status};
+
+use super::admin::{ADMIN_KEY, Admin, JOIN, print_signed, require_confirmation, require_force};
+use super::*;
+
+pub(crate) const COMMAND: Command = Command {
+    name: "trust",
+    synopsis: "Manages the admin key and the roles",
+    usage: "init NAME | role NAME | list | collect [options]",
+    about: "Limit what each member may do. `serf invite` adds a machine with a role, and `serf revoke` removes it.\n\
+        init NAME writes the admin key, and prints an invitation with the role admin for the machine NAME. With -new, \
+        it begins a cluster. Otherwise it takes the encryption key from a running agent. Keep a copy of the admin \
+        key: without it, no machine can be invited.\n\
+        role NAME creates a role, or replaces all its rights. Each option adds a right, and can be repeated. A \
+        PATTERN is a name, or a prefix followed by *. Quote it for the shell. The role admin has all rights.\n\
+        list prints the roles, the invitations with their members, and the members that are not verified.\n\
+        collect frees the room of old deletions, and signs the values that are unsigned.",
+    has_trailing_flags: true,
+    handles_data: true,
+    flags: &[
+        Flag::switch("new").help("For init: begin a new cluster with a new encryption key. It needs no agent."),
+        JOIN,
+        Flag::list("service", "PATTERN").help("Allow announcing the services with this name."),
+        Flag::list("tag", "PATTERN").help("Allow the tags that match as KEY=VALUE."),
+        Flag::list("value", "PATTERN").help("Allow writing and deleting the values with this key."),
+        Flag::list("event", "PATTERN").help("Allow sending the events with this name."),
+        Flag::list("query", "PATTERN").help("Allow sending the queries with this name."),
+        Flag::list("maintain", "PATTERN").help("Allow draining and restarting the members with this name."),
+        Flag::switch("force").help(
+            "Take rights from a role in use, collect while a member is down, or replace the admin key of a cluster.",
+        ),
+        ADMIN_KEY,
+        FORMAT,
+    ],
+    document: r#"{"cluster": "9d41c07be2a65f13", "audit": false, "roles": {"admin": {}, "web": {"service": ["web"]}}, "invitations": [{"id": "3f9c2a7d5e8b1c04", "names": "web-*", "role": "web", "members": [{"name": "web-1", "status": "alive"}]}], "revoked": [], "unverified": []}"#,
+    output: "The example is that of list. role and collect print the number of values that were signed anew, and their keys.",
+    failure: "The admin key is missing or wrong, the change needs -force, or the agent has rejected it.",
+    examples: &[
+        ("serf trust init -new ops-1 > ops-1.json", "Begin a cluster. Start its first agent with that file."),
+        ("serf trust role web -service=web -tag=role=web -value='status/web/*'", "Define a role for web servers."),
+        ("serf trust list", "Show which member has which role."),
+    ],
+    run: |flags, out| block_on(run(flags, out)),
+    ..Command::PLAIN
+};
+
+const RIGHTS: [Right; 6] =
+    [Right::Service, Right::Tag, Right::Value, Right::Event, Right::Query, Right::Maintain];
+
+async fn run(flags: &Flags, out: &mut Output) -> Result {
+    let words: Vec<String> = flags.arguments.iter().map(Text::to_string).collect();
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    check_flags(flags, words.first().copied().ok_or(Failure::Help)?)?;
+
+    match words[..] {
+        ["init", name] => init::run(flags, name, out).await,
+        ["role", name] => define_role(flags, name, out).await,
+        ["list"] => list::run(flags, out).await,
+        ["collect"] => collect(flags, out).await,
+        _ => Err(Failure::Usage("Write one of: init NAME, role NAME, list, collect.".into())),
+    }
+}
+
+/// A right that is given to another verb would be lost silently.
+fn check_flags(flags: &Flags, verb: &str) -> Result {
+    let of_role = RIGHTS.iter().map(|right| (right.to_string(), "role"));
+    for (flag, owner) in of_role.chain(["new", "join"].map(|flag| (flag.to_owned(), "init"))) {
+        if verb != owner && flags.given(&flag).is_some() {
+            return Err(Failure::Usage(format!("-{flag} belongs to `serf trust {owner}`.")));
+        }
+    }
+    Ok(())
+}
+
+async fn define_role(flags: &Flags, name: &str, out: &mut Output) -> Result {
+    let mut role = Role::new(name);
+    for right in RIGHTS {
+        for pattern in flags.list(&[&right.to_string()]) {
+            role = role.with(right, pattern);
+        }
+    }
+
+    let admin = Admin::connect(flags).await?;
+    let record = admin.key.define_role(&role, admin.status.next_role_stamp).map_err(failed("Error"))?;
+    let lost = lost_rights(&admin.status, &role);
+    if !lost.is_empty() {
+        let holders = admin.status.invitations.iter().filter(|invitation| invitation.role == name);
+        let members =
+            holders.flat_map(|invitation| &invitation.members).filter(|member| member.status != "left");
+        require_force(
+            flags,
+            members,
+            &format!("replaces the whole role, and takes {} from", lost.join(" ")),
+        )?;
+    }
+
+    let added = admin.add(&record).await?;
+    out.line_unless_json(format!("==> The role '{name}' is in effect."));
+    print_signed(&added, "that its members may no longer write", out);
+    finish(&added, out)
+}
+
+/// The flags of the current role that the new one does not cover.
+fn lost_rights(status: &Status, role: &Role) -> Vec<String> {
+    let mut lost = Vec::new();
+    for (right, patterns) in status.roles.get(role.name()).into_iter().flatten() {
+        for old in patterns {
+            let covers = |new: &str| match old.strip_suffix('*') {
+                Some(prefix) => covers_prefix(new, prefix.as_bytes()),
+                None => covers_name(new, old.as_bytes()),
+            };
+            if !role.patterns().any(|(other, new)| other.to_string() == *right && covers(new)) {
+                lost.push(format!("-{right}={}", escape_control(old)));
+            }
+        }
+    }
+    lost
+}
+
+async fn collect(flags: &Flags, out: &mut Output) -> Result {
+    let admin = Admin::connect(flags).await?;
+    let Status { invitations, unverified, next_floor, .. } = &admin.status;
+    let members = invitations.iter().flat_map(|invitation| &invitation.members).chain(unverified);
+    let failed = members.filter(|member| member.status == "failed");
+    require_force(flags, failed, "drops the old writes that only these failed members have")?;
+
+    let added = admin.add(&admin.key.raise_floor(*next_floor)).await?;
+    let values = counted(added.count as u64, "value");
+    out.line_unless_json(format!("==> Collected the old deletions, and signed {values} anew."));
+    finish(&added, out)
+}
+
+fn finish(added: &Added, out: &mut Output) -> Result {
+    if out.is_json {
+        out.report("", &json!({"values": added.count, "keys": added.keys}));
+    }
+    require_confirmation(added)
+}

@@ -1,0 +1,74 @@
+//! The results of the calls for invitations and roles. None of them takes or returns the admin key.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// The result of [`TRUST_STATUS`](super::wire::name::TRUST_STATUS). IDs have 16 hexadecimal digits.
+#[derive(Debug, Clone, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Status {
+    pub cluster: String,
+    pub audit: bool,
+    /// The invitation of the agent.
+    pub invitation: String,
+    /// For each role, the patterns of each right.
+    pub roles: BTreeMap<String, BTreeMap<String, Vec<String>>>,
+    pub invitations: Vec<Invitation>,
+    pub revoked: Vec<String>,
+    pub unverified: Vec<Member>,
+    pub invalid_values: usize,
+    /// The members of an incomplete `serf keys -rotate -exclude`.
+    pub excluded: BTreeSet<String>,
+    pub next_role_stamp: u64,
+    pub next_floor: u64,
+}
+
+#[derive(Debug, Clone, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Invitation {
+    pub id: String,
+    pub names: String,
+    pub role: String,
+    pub members: Vec<Member>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Member {
+    pub name: String,
+    pub status: String,
+    /// Why the member is not verified.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+impl Member {
+    pub fn is_alive(&self) -> bool {
+        matches!(self.status.as_str(), "alive" | "leaving")
+    }
+}
+
+/// The result of [`TRUST_ACCESS`](super::wire::name::TRUST_ACCESS): what a new member needs to reach the cluster.
+#[derive(Clone, Default, Deserialize, Serialize, derive_more::Debug)]
+#[debug("Access({seeds:?})")]
+#[serde(default)]
+pub struct Access {
+    /// The primary gossip key in base64. Empty without encryption.
+    pub key: String,
+    pub label: String,
+    /// The gossip addresses of some live members.
+    pub seeds: Vec<String>,
+}
+
+/// The result of [`TRUST_ADD`](super::wire::name::TRUST_ADD), whose body is a record in base64.
+#[derive(Debug, Clone, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Added {
+    /// The number of values that the agent has signed anew.
+    pub count: usize,
+    /// The first of their keys.
+    pub keys: Vec<String>,
+    /// Why no other member has confirmed the record and those values. `None` also in a cluster of one.
+    pub unconfirmed: Option<String>,
+}
