@@ -28,6 +28,8 @@ mod settings;
 mod snapshot;
 mod state;
 mod threads;
+#[cfg(feature = "trust")]
+mod trust;
 mod virtual_time;
 
 use std::future::Future;
