@@ -3,10 +3,11 @@
 
 Usage, as root: three_machines.py PACKAGE.deb
 
-The bold text of the page selects the machines for the code blocks that follow it, or switches a machine off or on. An `sh` block
-runs once. A command in a `console` block is repeated until it prints what the page shows.
+The bold text of the page selects the machines for the code blocks that follow it, copies invitations, or switches a machine off
+or on. An `sh` block runs once. A command in a `console` block is repeated until it prints what the page shows.
 """
 
+import json
 import re
 import shlex
 import time
@@ -30,7 +31,7 @@ BOOTED_AT = "systemctl show -P UserspaceTimestampMonotonic"
 
 def comparable(output):
     """The words of each line, without what differs between runs: times, and the member that was first to report."""
-    output = re.sub(r"\d\d:\d\d:\d\d", "TIME", output)
+    output = re.sub(r"[\d-]+T[\d:.]+Z|\d\d:\d\d:\d\d", "TIME", output)
     output = re.sub(r"reported by web-\d", "reported by MEMBER", output)
     return [line.split() for line in output.strip().splitlines()]
 
@@ -55,7 +56,6 @@ class Reader:
     def __init__(self, nodes):
         self.nodes = nodes
         self.selected = []
-        self.keys = {}
 
     def follow(self, page):
         for step in STEP.finditer(page):
@@ -77,14 +77,16 @@ class Reader:
         elif text.startswith("Switch on"):
             run(f"docker start {named[0].name}")
             named[0].await_boot()
+        elif text.startswith("Copy"):
+            for name in re.findall(r"`(web-\d)\.json`", text):
+                self.nodes[name].write(f"{name}.json", self.nodes["web-1"].run(f"cat {name}.json"))
         elif text.lower() == "on all machines:":
             self.selected = list(self.nodes.values())
         elif text.lower().startswith("on `"):
             self.selected = named
 
-    def run_script(self, node, script):
-        for printed, generated in self.keys.items():
-            script = script.replace(printed, generated)
+    @staticmethod
+    def run_script(node, script):
         if script == "reboot\n":
             reboot(node)
         else:
@@ -92,10 +94,7 @@ class Reader:
 
     def compare_session(self, node, session):
         for command, printed in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", session, re.MULTILINE):
-            if command == "serf keygen":
-                self.keys[printed.strip()] = enter(node, command)
-            else:
-                self.await_output(node, command, printed)
+            self.await_output(node, command, printed)
 
     @staticmethod
     def await_output(node, command, printed):
@@ -121,7 +120,7 @@ def deploy_as_the_guide_says(nodes):
     started = "systemctl show -P ExecMainStartTimestampMonotonic nginx"
     before = [node.run(started) for node in nodes]
     output = enter(nodes[0], as_printed("serf query -service=web -at-a-time=1 -stop-on-failure deploy v17"))
-    assert output.endswith("3 ok, 0 failed, 0 skipped"), output
+    assert output.endswith(f"{len(nodes)} ok, 0 failed, 0 skipped"), output
     assert all(node.run(started) != old for node, old in zip(nodes, before)), "nginx has not restarted"
     nodes[0].run("if runuser -u serf -- systemctl --no-ask-password stop nginx; then exit 1; fi")
 
@@ -134,19 +133,23 @@ def main():
             nodes[name] = running.enter_context(machine(name, {"serfdom-amd64.deb": package}, f"{OPTIONS} --ip {address}"))
             nodes[name].run("ufw --force enable")
 
-        reader = Reader(nodes)
-        reader.follow(PAGE.read_text())
-        [first_key] = reader.keys.values()
+        Reader(nodes).follow(PAGE.read_text())
 
         # What the page promises without showing it.
-        for node in nodes.values():
+        admin, web, revoked = nodes.values()
+        first_key = json.loads(revoked.run("cat /etc/serf/invitation.json"))["encrypt_key"]
+        assert first_key not in enter(admin, "serf keys -list")
+        assert "lacks the right 'event'" in enter(web, "! serf event deploy")
+        for node in admin, web:
             node.expect("ufw status | head -n 1", "Status: active")
             assert "encrypted = true" in enter(node, "serf info")
-            assert first_key not in enter(node, "serf keys -list; cat /var/lib/serf/keyring.json")
-            assert "permission denied" in enter(node, "! runuser -u daemon -- serf keys -list")
+            assert first_key not in node.run("cat /var/lib/serf/keyring")
+            assert "web-3" not in enter(node, "serf members")
+            assert "permission denied" in enter(node, "! runuser -u daemon -- serf members")
+            node.run("runuser -u daemon -- test ! -r /etc/serf/invitation.json")
         print(f"ok {PAGE.name} ({time.monotonic() - started:.0f} s)")
 
-        deploy_as_the_guide_says(list(nodes.values()))
+        deploy_as_the_guide_says([admin, web])
         print("ok deploys.md")
 
 
