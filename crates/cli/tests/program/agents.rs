@@ -51,6 +51,8 @@ pub(crate) struct Agent {
     host: Host,
     pub(crate) program: Program,
     flags: Vec<String>,
+    /// Whether `-node` sets the name. Otherwise the configuration must have it.
+    pub(crate) has_name_flag: bool,
     starts: u32,
     /// Shell commands that run before the agent starts.
     pub(crate) before: &'static str,
@@ -73,6 +75,7 @@ impl Agent {
             host,
             program,
             flags: flags.iter().map(ToString::to_string).collect(),
+            has_name_flag: true,
             starts: 0,
             before: "",
             environment: Vec::new(),
@@ -125,8 +128,8 @@ impl Agent {
     fn spawn_with(&mut self, more: &[&str], (stdout, stderr): (Stdio, Stdio)) {
         let child = Command::new("sh")
             .args(["-c", &format!("{}exec \"$0\" \"$@\"", self.before), self.program.path(), "agent"])
+            .args(self.has_name_flag.then(|| format!("-node={}", self.name)))
             .args([
-                format!("-node={}", self.name),
                 format!("-bind={}", self.gossip),
                 format!("-rpc-addr={}", self.rpc),
                 "-profile=local".into(),

@@ -50,6 +50,7 @@ mod terminal;
 mod text_input;
 mod tls;
 mod tokens;
+mod trust;
 mod unreachable;
 mod value_safety;
 mod versions;
