@@ -9,24 +9,25 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
 use serde_json::{Value, json};
+use serfdom_testing::Directory;
 
 use crate::agents::{Agent, Program};
 use crate::drains::{configured, reload};
 use crate::harness::host::free_address;
-use crate::harness::http::{connect, get};
+use crate::harness::http::{Reply, connect, get};
 use crate::harness::wait::until;
 
 type Connection = StreamOwned<ClientConnection, TcpStream>;
 
 /// A self-signed certificate for `localhost`, and a client that trusts only it.
-struct Certificate {
+pub(crate) struct Certificate {
     der: CertificateDer<'static>,
     pem: String,
     key: String,
 }
 
 impl Certificate {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
         Self { der: made.cert.der().clone(), pem: made.cert.pem(), key: made.signing_key.serialize_pem() }
     }
@@ -34,6 +35,12 @@ impl Certificate {
     fn install(&self, agent: &Agent) {
         agent.write("cert.pem", &self.pem);
         agent.write("key.pem", &self.key);
+    }
+
+    /// Writes the files to a directory, and names them in the settings of an agent.
+    pub(crate) fn add_to(&self, settings: &mut Value, directory: &Directory) {
+        settings["tls_cert_file"] = json!(directory.write("cert.pem", &self.pem));
+        settings["tls_key_file"] = json!(directory.write("key.pem", &self.key));
     }
 
     fn connect(&self, address: &str, version: &'static SupportedProtocolVersion) -> io::Result<Connection> {
@@ -53,6 +60,24 @@ impl Certificate {
     /// Returns the whole response.
     fn get(&self, address: &str, path: &str) -> io::Result<String> {
         request(self.connect(address, &TLS13)?, path)
+    }
+
+    /// Like [`crate::harness::http::send`], over TLS.
+    pub(crate) fn send(&self, address: &str, line: &str, headers: &[&str], body: &str) -> Reply {
+        let mut connection = self.connect(address, &TLS13).expect("a handshake");
+        // Otherwise each request waits for the delayed acknowledgment of the handshake.
+        connection.sock.set_nodelay(true).expect("an option can be set");
+
+        let more: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
+        let head = format!("{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{more}");
+        let request = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
+        connection.write_all(request.as_bytes()).and_then(|()| connection.flush()).expect("written");
+
+        let mut response = String::new();
+        connection.read_to_string(&mut response).expect("text to its end");
+        let (head, body) = response.split_once("\r\n\r\n").expect("a header");
+        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
+        Reply { status, header: head.to_lowercase(), body: body.to_owned() }
     }
 }
 

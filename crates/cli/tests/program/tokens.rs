@@ -9,8 +9,9 @@ use serfdom_client::message::{
     AuthRequest, CALL_STATUS, DoctorRequest, EventRequest, ForceLeaveRequest, JoinRequest, KeyRequest,
     MembersFilteredRequest, MonitorRequest, QueryRequest, RespondRequest, StreamRequest, TagsRequest,
 };
-use serfdom_client::remote::wire::name;
+use serfdom_client::remote::wire::{UNKNOWN_CALL, name};
 use serfdom_client::{Request, Text};
+use serfdom_testing::Directory;
 
 use crate::agents::{Agent, Program};
 use crate::drains::reload;
@@ -22,6 +23,7 @@ use crate::harness::rpc::{RpcClient, connect_with_handshake, read_to_end};
 use crate::harness::wait::until;
 use crate::rolling_queries::{deploying, has_run};
 use crate::service_discovery::run;
+use crate::tls::Certificate;
 
 const ADMIN: &str = "the-secret-of-rpc-auth";
 const DENIED: &str = "Permission denied: the token";
@@ -33,6 +35,9 @@ const NONE: Allowed = &[];
 const SERVICE: Allowed = &["service"];
 const VALUE: Allowed = &["value"];
 const READ: Allowed = &["value", "read"];
+
+/// The line of a request, its body, and the tokens that it admits.
+type Route<'a> = (&'a str, &'a str, Allowed);
 
 struct Token {
     name: &'static str,
@@ -74,10 +79,19 @@ fn request(address: &str, secret: &str, line: &str, body: &str) -> Reply {
     send(address, line, &[&format!("Authorization: Bearer {secret}"), "Content-Type: application/json"], body)
 }
 
-fn assert_routes(address: &str, tokens: &[Token], routes: &[(&str, &str, Allowed)]) {
+fn assert_routes(address: &str, tokens: &[Token], routes: &[Route<'_>]) {
+    assert_routes_through(tokens, routes, |secret, line, body| request(address, secret, line, body));
+}
+
+/// `request` takes the secret, the line and the body.
+fn assert_routes_through(
+    tokens: &[Token],
+    routes: &[Route<'_>],
+    request: impl Fn(&str, &str, &str) -> Reply,
+) {
     for (line, body, allowed) in routes {
         for token in tokens {
-            let reply = request(address, &token.secret, line, body);
+            let reply = request(&token.secret, line, body);
             if allowed.contains(&token.name) {
                 assert!(reply.status < 300, "{}: {line}: {reply:?}", token.name);
             } else {
@@ -123,15 +137,12 @@ fn run_as(agent: &Host, secret: &str, command: &str, arguments: &str) -> (bool, 
     run(agent, command, format!("-rpc-auth={secret} {arguments}").trim_end())
 }
 
-#[test]
-fn http_routes_admit_only_their_rights() {
-    let tokens = tokens();
-    let (_agent, address) = InProcess::with_http("a", settings(&tokens));
+fn http_routes() -> Vec<Route<'static>> {
     let (web, deploy) =
         (r#"{"name": "web", "port": 80, "checks": [{"name": "up", "ttl": "1h"}]}"#, r#"{"name": "deploy"}"#);
     let query = r#"{"name": "deploy", "timeout": 0.01}"#;
 
-    let routes: &[(&str, &str, Allowed)] = &[
+    vec![
         ("GET /metrics", "", ALL),
         ("GET /v1/members", "", ALL),
         ("GET /v1/summary", "", ALL),
@@ -177,8 +188,14 @@ fn http_routes_admit_only_their_rights() {
         ("GET /v1/kv?prefix=app", "", NONE),
         ("GET /v1/kv-history?key=db/x", "", NONE),
         ("DELETE /v1/kv/db/x", "", NONE),
-    ];
-    assert_routes(&address, &tokens, routes);
+    ]
+}
+
+#[test]
+fn http_routes_admit_only_their_rights() {
+    let tokens = tokens();
+    let (_agent, address) = InProcess::with_http("a", settings(&tokens));
+    assert_routes(&address, &tokens, &http_routes());
 
     assert_eq!(request(&address, ADMIN, "PUT /v1/kv/db/x", "1").status, 200);
     assert_eq!(
@@ -187,13 +204,10 @@ fn http_routes_admit_only_their_rights() {
     );
 }
 
-#[test]
-fn consul_routes_admit_only_their_rights() {
-    let tokens = tokens();
-    let (_agent, address) = InProcess::with_consul("a", settings(&tokens));
+fn consul_routes() -> Vec<Route<'static>> {
     let web = r#"{"ID": "web-1", "Name": "web", "Check": {"CheckID": "own", "TTL": "1h"}}"#;
 
-    let routes: &[(&str, &str, Allowed)] = &[
+    vec![
         ("GET /v1/agent/self", "", ALL),
         ("GET /v1/catalog/services", "", ALL),
         ("GET /v1/health/service/db", "", ALL),
@@ -227,13 +241,34 @@ fn consul_routes_admit_only_their_rights() {
         ("GET /v1/kv/app?recurse", "", NONE),
         ("DELETE /v1/kv/db/x", "", NONE),
         ("DELETE /v1/kv?recurse", "", NONE),
-    ];
-    assert_routes(&address, &tokens, routes);
+    ]
+}
+
+#[test]
+fn consul_routes_admit_only_their_rights() {
+    let tokens = tokens();
+    let (_agent, address) = InProcess::with_consul("a", settings(&tokens));
+    assert_routes(&address, &tokens, &consul_routes());
 
     let secret = &tokens[4].secret;
     assert_eq!(send(&address, "PUT /v1/kv/app/x", &[&format!("X-Consul-Token: {secret}")], "1").status, 200);
     assert_eq!(http::get(&address, &format!("/v1/kv/app/x?raw&token={secret}")).body, "1");
     assert_eq!(request(&address, secret, "PUT /v1/txn", "[]").status, 501);
+}
+
+#[test]
+fn routes_admit_the_same_tokens_over_tls() {
+    let (tokens, certificate, directory) = (tokens(), Certificate::new(), Directory::new());
+    let mut settings = settings(&tokens);
+    certificate.add_to(&mut settings, &directory);
+    let (agent, consul) = InProcess::with_consul("a", settings);
+
+    for (address, routes) in [(agent.http(), http_routes()), (consul, consul_routes())] {
+        assert_routes_through(&tokens, &routes, |secret, line, body| {
+            let authorization = format!("Authorization: Bearer {secret}");
+            certificate.send(&address, line, &[&authorization, "Content-Type: application/json"], body)
+        });
+    }
 }
 
 #[test]
@@ -275,6 +310,12 @@ fn commands_and_calls_admit_only_their_rights() {
         call(name::MAINTENANCE_DRAIN, json!({"member": member, "body": body}))
     };
 
+    let selection = json!({"name": "db", "tags": []});
+    let write = |call_name: &str, keys: &[&str]| {
+        let changes = Vec::from_iter(keys.iter().map(|key| json!({"key": key, "value": "1"})));
+        call(call_name, json!({"changes": changes, "copies": 1}))
+    };
+
     let requests: &[(Request, Allowed)] = &[
         (Request::Members, ALL),
         (Request::Stats, ALL),
@@ -295,6 +336,18 @@ fn commands_and_calls_admit_only_their_rights() {
         (Request::RemoveKey(KeyRequest::default()), NONE),
         (Request::ListKeys, NONE),
         (call(name::HEALTH_PROBLEMS, json!(null)), ALL),
+        (call(name::HEALTH_COMPLETE_PROBLEMS, json!(null)), ALL),
+        (call(name::HEALTH_MEMBER, json!("a")), ALL),
+        (call(name::MAINTENANCE_STATUS, json!({"body": null})), ALL),
+        (call(name::MAINTENANCE_VERSIONS, json!(null)), ALL),
+        (call(name::QUERIES_AVAILABILITY, json!(["a"])), ALL),
+        (call(name::SERVICES_LIST, selection.clone()), ALL),
+        (call(name::SERVICES_INSTANCES, selection.clone()), ALL),
+        (call(name::SERVICES_FIND, selection.clone()), ALL),
+        (call(name::SERVICES_GROUPS, selection), ALL),
+        (call(name::SERVICES_ANNOUNCED, json!(null)), ALL),
+        (call(name::SNAPSHOT_SERVICES, json!(null)), ALL),
+        (call(name::SNAPSHOT_LOCALITY, json!(null)), ALL),
         (call(name::VALUES_STATUS, json!(null)), ALL),
         (call(name::SERVICES_REGISTER, json!({"name": "web", "port": 80})), SERVICE),
         (call(name::SERVICES_DRAIN, json!({"id": "web", "drained": true})), SERVICE),
@@ -308,10 +361,22 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::SERVICES_REPORT, json!({"id": "db", "result": {"Ok": null}})), NONE),
         (call(name::MAINTENANCE_RESTART, json!({"body": {"run_id": 0}})), NONE),
         (call(name::KEYS_WAIT, json!({"id": 0, "steps": 0})), NONE),
+        (call(name::KEYS_ROTATE, json!({"excluded": [], "assume_keyring_files": false})), NONE),
+        (call(name::TRUST_STATUS, json!(null)), NONE),
+        (call(name::TRUST_ACCESS, json!(null)), NONE),
+        (call(name::TRUST_ADD, json!("")), NONE),
         (watch("deploy"), &["query"]),
         (watch("reboot"), NONE),
         (call(name::QUERIES_PROGRESS, to_member(json!(0))), &["query"]),
+        (call(name::QUERIES_TEST, to_member(json!(null))), &["query"]),
+        (write(name::VALUES_WRITE, &["app/x"]), VALUE),
+        (write(name::VALUES_WRITE, &["app/x", "db/x"]), NONE),
+        (write(name::VALUES_RESTORE, &["app/x"]), VALUE),
+        (write(name::VALUES_RESTORE, &["app/x", "db/x"]), NONE),
         (call(name::VALUES_GET, json!({"key": "app/x"})), READ),
+        (call(name::VALUES_GET_VERSION, json!({"key": "app/x"})), READ),
+        (call(name::VALUES_HISTORY, json!({"key": "app/x"})), READ),
+        (call(name::VALUES_OPEN_VERSIONS, json!({"prefix": "app/", "is_watch": false})), READ),
         (call(name::VALUES_GET, json!({"key": "db/x"})), NONE),
         (call(name::VALUES_GET_VERSION, json!({"key": "db/x"})), NONE),
         (call(name::VALUES_HISTORY, json!({"key": "db/x"})), NONE),
@@ -322,7 +387,12 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::VALUES_DELETE_PREFIX, json!({"prefix": ""})), NONE),
         (revert("app/"), VALUE),
         (revert(""), NONE),
+        (call(name::VALUES_REVERT_PREFIX, json!({"prefix": "app/", "is_dry_run": false})), VALUE),
+        (call(name::VALUES_REVERT_PREFIX, json!({"prefix": "", "is_dry_run": false})), NONE),
+        (call(name::VALUES_CHECK_COPIES, json!({"copies": 1})), VALUE),
         (call(name::VALUES_FLUSH, json!({"copies": 1})), VALUE),
+        (call(name::VALUES_ACCEPT, json!(null)), NONE),
+        (call(name::VALUES_MERGE, json!(null)), NONE),
         (call(name::VALUES_DISCARD, json!(null)), NONE),
         (call(name::VALUES_FORGET, json!(null)), NONE),
     ];
@@ -336,6 +406,37 @@ fn commands_and_calls_admit_only_their_rights() {
             assert!(is_expected, "{}: {request:?}: {error}", token.name);
         }
     }
+
+    // These calls have no right: a reader belongs to its connection, and only members ask for the digest.
+    let foreign = [
+        (call(name::VALUES_NEXT, json!({"reader": 1})), "the list or watch has ended"),
+        (call(name::TRUST_DIGEST, json!(null)), UNKNOWN_CALL),
+    ];
+    let mut client = connect(&agent, &tokens[0].secret);
+    for (seq, (request, reason)) in (10..).zip(&foreign) {
+        let error = error_of(&mut client, seq, request);
+        assert!(error.contains(reason), "{request:?}: {error}");
+    }
+
+    let tried = requests.iter().map(|(request, _)| request).chain(foreign.iter().map(|(request, _)| request));
+    assert_has_each_call(tried);
+}
+
+/// Fails for a new call until a test states its rights.
+fn assert_has_each_call<'a>(requests: impl Iterator<Item = &'a Request>) {
+    let source = include_str!("../../../client/src/remote/wire.rs");
+    let (_, module) = source.split_once("pub mod name {").expect("the module of the names");
+    let (module, _) = module.split_once("\n}").expect("its end");
+
+    let mut missing: Vec<&str> = module.lines().filter_map(|line| line.split('"').nth(1)).collect();
+    assert!(missing.contains(&name::VALUES_GET));
+
+    for request in requests {
+        if let Request::MembersFiltered(call) = request {
+            missing.retain(|name| call.status.to_string() != format!("{CALL_STATUS}{name}"));
+        }
+    }
+    assert!(missing.is_empty(), "no test states the rights of {missing:?}");
 }
 
 #[test]
@@ -393,6 +494,54 @@ fn log_and_history_name_the_token_of_a_write() {
     until("the entry", || {
         request(&address, secret, "GET /v1/history", "").body.contains("token 'ci'").then_some(())
     });
+}
+
+#[test]
+fn writer_of_a_value_names_the_token() {
+    let tokens = [token("ci", &["-value=app/*"])];
+    let (agent, consul) = InProcess::with_consul("a", settings(&tokens));
+    let (http, secret) = (agent.http(), &tokens[0].secret);
+    let writer = || {
+        let history = request(&http, ADMIN, "GET /v1/kv-history?key=app/x", "").json();
+        history["versions"][0]["writer"].clone()
+    };
+
+    for address in [&http, &consul] {
+        for (line, body) in [("PUT /v1/kv/app/x", "1"), ("DELETE /v1/kv/app/x", "")] {
+            assert!(request(address, ADMIN, "PUT /v1/kv/app/x", "0").status < 300);
+            assert_eq!(writer(), "a");
+
+            assert!(request(address, secret, line, body).status < 300);
+            assert_eq!(writer(), "a token=ci", "{line}");
+        }
+    }
+
+    for arguments in ["put app/x 1", "delete app/x", "delete -prefix app/"] {
+        assert!(run_as(&agent, ADMIN, "kv", "put app/x 0").0);
+        assert!(run_as(&agent, secret, "kv", arguments).0);
+        assert_eq!(writer(), "a token=ci", "{arguments}");
+    }
+}
+
+#[test]
+fn import_of_a_token_stays_within_the_quota() {
+    let tokens = [token("ci", &["-value=app/*"])];
+    let (agent, address) = InProcess::with_http("a", settings(&tokens));
+
+    // One more value of this size exceeds the quota of 16 MiB.
+    let largest = "x".repeat(64 << 10);
+    for number in 0..255 {
+        assert_eq!(request(&address, ADMIN, &format!("PUT /v1/kv/app/{number}"), &largest).status, 200);
+    }
+    agent.write("values.json", &json!({"values": [{"key": "app/more", "value": largest}]}).to_string());
+    let import = format!("import {} app/", agent.path("values.json").display());
+
+    let (is_ok, text) = run_as(&agent, &tokens[0].secret, "kv", &import);
+    assert!(!is_ok && text.contains("16777216"), "{text}");
+    assert_eq!(request(&address, ADMIN, "GET /v1/kv/app/more", "").status, 404);
+
+    let (is_ok, text) = run_as(&agent, ADMIN, "kv", &import);
+    assert!(is_ok && text.contains("Imported 1 value"), "{text}");
 }
 
 /// Opens a stream or a blocking query.
