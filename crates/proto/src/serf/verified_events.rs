@@ -35,6 +35,8 @@ const REPLY_AGE_MAX: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(crate) struct VerifiedEvents {
     reported: BTreeMap<Name, MemberChange>,
+    /// The invitation of each reported member. A revocation drops the state that names it.
+    invitations: BTreeMap<Name, u64>,
     /// The members whose record, state or role may have changed.
     changed: BTreeSet<Name>,
     /// The members whose departure is in doubt, each with the number of questions so far.
@@ -58,6 +60,7 @@ impl VerifiedEvents {
         let identity = signed_identity(record, verified);
         self.reported
             .insert(record.name().clone(), MemberChange { kind, identity, status, is_forced: false });
+        self.invitations.insert(record.name().clone(), verified.invitation);
         self.changed.insert(record.name().clone());
     }
 
@@ -101,16 +104,21 @@ impl VerifiedEvents {
             }
 
             let record = table.get(name.as_bytes());
-            let has_failed = record.is_some_and(|record| {
-                record.status() != Status::Left && !matches!(verify(cx, record), Err(TrustError::Revoked(_)))
-            });
+            let has_failed =
+                record.is_some_and(|record| record.status() != Status::Left) && !self.is_revoked(cx, &name);
             self.report_departure(cx, &name, if has_failed { Status::Failed } else { Status::Left });
             self.follow_absence(cx, &name, record);
         }
     }
 
+    fn is_revoked(&self, cx: &Context, name: &Name) -> bool {
+        let (Some(verifier), Some(id)) = (&cx.verifier, self.invitations.get(name)) else { return false };
+        verifier.records.revoked.contains(id)
+    }
+
     fn report_presence(&mut self, cx: &mut Context, record: &Record, verified: &VerifiedMember) {
         self.checks.remove(record.name());
+        self.invitations.insert(record.name().clone(), verified.invitation);
         let identity = signed_identity(record, verified);
 
         let kind = match self.reported.get(record.name()).filter(|last| last.status.is_present()) {
@@ -134,6 +142,7 @@ impl VerifiedEvents {
                 self.report_departure(cx, name, Status::Left);
             }
         } else if let Some(last) = self.reported.remove(name) {
+            self.invitations.remove(name);
             cx.outbox.member_event(cx.now(), &MemberChange { kind: MemberEventKind::Reap, ..last });
         }
     }

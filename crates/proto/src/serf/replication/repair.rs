@@ -29,6 +29,8 @@ const FAILED_DOUBLINGS_MAX: u32 = 4;
 /// A repair ends after this many stream timeouts, so that a slow or faulty peer cannot keep it for ever. The next
 /// one continues with what is still missing.
 const TIMEOUTS_MAX: u32 = 6;
+/// For this many probe intervals after a pause, a source without news leaves the next repair to another peer.
+const YIELDED_PROBES: u32 = 5;
 
 /// The repairs of one set.
 #[derive(Debug)]
@@ -40,6 +42,10 @@ pub(super) struct Repairs {
     fruitless: u32,
     /// Since when no request has had a reply, although digests differ.
     unanswered_since: Option<Instant>,
+    /// The source of the running repair, or of the last one if that has found nothing.
+    last_source: Option<Name>,
+    /// Whether the digest of another peer has differed since that repair began.
+    has_waiting_peer: bool,
 }
 
 #[derive(Debug)]
@@ -82,13 +88,34 @@ pub(super) struct Completed {
 
 impl Repairs {
     pub(super) fn new(set: Set) -> Self {
-        Self { set, running: None, last_end: None, fruitless: 0, unanswered_since: None }
+        Self {
+            set,
+            running: None,
+            last_end: None,
+            fruitless: 0,
+            unanswered_since: None,
+            last_source: None,
+            has_waiting_peer: false,
+        }
     }
 
     /// Whether a repair may begin. A node that has not caught up `is_urgent`, and makes no pause.
     pub(super) fn may_begin(&self, cx: &Context, is_urgent: bool) -> bool {
         let is_pausing = self.last_end.is_some_and(|end| cx.now().since(end) < self.pause(cx));
         self.running.is_none() && (is_urgent || !is_pausing)
+    }
+
+    /// Records a peer whose digest differs, and returns whether it must let another one go first. A stolen member can
+    /// differ for ever. Without turns it would take each repair, and keep a revocation from this node.
+    pub(super) fn must_yield(&mut self, cx: &Context, peer: &Peer) -> bool {
+        if self.last_source.as_ref().is_none_or(|last| last.as_bytes() != peer.name()) {
+            self.has_waiting_peer = true;
+            return false;
+        }
+
+        let turn = cx.config().gossip.probe_interval.saturating_mul(YIELDED_PROBES);
+        let wait = self.pause(cx).saturating_add(turn);
+        self.has_waiting_peer && self.last_end.is_some_and(|end| cx.now().since(end) < wait)
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -124,6 +151,8 @@ impl Repairs {
 
     pub(super) fn begin(&mut self, cx: &mut Context, source: Source) {
         cx.stats.state_repairs += 1;
+        self.last_source.clone_from(&source.peer.name);
+        self.has_waiting_peer = false;
         self.unanswered_since.get_or_insert_with(|| cx.now());
         let id = cx.rng.next_u64();
         let request = encode(cx, Kind::SumsRequest, id, self.set, &true);
@@ -230,6 +259,9 @@ impl Repairs {
         let has_found_something =
             repair.has_news || (repair.source.new_floor > 0 && self.unanswered_since.is_none());
         self.fruitless = if has_found_something { 0 } else { self.fruitless.saturating_add(1) };
+        if has_found_something {
+            self.last_source = None;
+        }
         Some(repair)
     }
 

@@ -37,6 +37,7 @@ impl Batch {
         } else {
             self.stamping.floor
         };
+        let has_values = !write.pending.is_empty();
         while !self.is_full(cx)
             && let Some(entry) = write.pending.pop()
         {
@@ -48,12 +49,13 @@ impl Batch {
             }
         }
 
-        if write.pending.is_empty() {
-            if write.stage == RecordStage::After {
-                write.keys.sort_unstable();
-                write.keys.dedup();
-                return Sequel::Rewritten(write.keys);
-            }
+        if write.stage == RecordStage::After && write.pending.is_empty() {
+            write.keys.sort_unstable();
+            write.keys.dedup();
+            return Sequel::Rewritten(write.keys);
+        }
+        // A crash may keep the record of a batch without its values, so it waits until they are stored.
+        if !has_values {
             self.records.push(Entry::of_record(&write.record));
             write.stage = RecordStage::Stored;
         }

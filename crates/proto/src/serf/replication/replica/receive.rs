@@ -307,8 +307,12 @@ impl Replica {
         }
 
         if (is_equal || digest == 0) && source.new_floor == 0 {
-            self.catch_up.record_source(set, &source);
-        } else if repairs.may_begin(cx, !self.catch_up.is_caught_up(set) || source.new_floor > 0) {
+            return self.catch_up.record_source(set, &source);
+        }
+
+        let is_urgent = !self.catch_up.is_caught_up(set) || source.new_floor > 0;
+        let must_yield = cx.enforces_roles() && !is_urgent && repairs.must_yield(cx, &source.peer);
+        if !must_yield && repairs.may_begin(cx, is_urgent) {
             repairs.begin(cx, source);
         }
     }
