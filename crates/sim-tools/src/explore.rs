@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serfdom_proto::serf::Event;
 use serfdom_sim::parallel::{default_jobs, par_map};
-use serfdom_sim::{Completed, Scenario, TraceEvent, Violation, run_scenario};
+use serfdom_sim::{Completed, Scenario, TraceEvent, Tracer, Violation, run_scenario, run_theft};
 
 /// Run random scenarios and check them against the rules
 #[derive(Debug, Args)]
@@ -24,6 +24,9 @@ pub(crate) struct Explore {
     /// Simulate this many clusters at once
     #[arg(long, default_value_t = default_jobs())]
     jobs: usize,
+    /// Run only the scenario with a stolen member
+    #[arg(long)]
+    theft: bool,
 }
 
 /// Repeat a scenario, and print the trace of the nodes that broke a rule
@@ -44,34 +47,61 @@ pub(crate) struct Replay {
     /// Find a shorter scenario that breaks the same rule
     #[arg(long)]
     shrink: bool,
+    /// Run the scenario with a stolen member instead
+    #[arg(long, conflicts_with_all = ["keep", "shrink"])]
+    theft: bool,
 }
 
 impl Explore {
     pub(crate) fn run(&self) -> ExitCode {
         silence_panics();
+
+        let mut is_clean = true;
+        if !self.theft {
+            let scenario = |seed| Scenario::draw(seed, self.nodes);
+            is_clean &= self.search(
+                "seeds",
+                |seed| run_scenario(&scenario(seed), None),
+                |seed, violation| print_finding(&scenario(seed), violation.clone(), self.nodes, 60),
+            );
+        }
+        is_clean &=
+            self.search("seeds with a stolen member", |seed| run_theft(seed, false, None), print_theft);
+
+        if is_clean { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    }
+
+    /// Runs one kind of scenario with all seeds. Returns whether none has broken a rule.
+    fn search(
+        &self,
+        subject: &str,
+        run: impl Fn(u64) -> Result<Completed, Violation> + Sync,
+        explain: impl Fn(u64, &Violation),
+    ) -> bool {
         let began = Instant::now();
-        let scenario = |i: usize| Scenario::draw(self.start + i as u64, self.nodes);
-        let results = par_map(self.jobs, self.seeds, |i| run_scenario(&scenario(i), None));
+        let results = par_map(self.jobs, self.seeds, |i| run(self.start + i as u64));
         let completed: Vec<&Completed> = results.iter().flatten().collect();
         println!(
-            "{} seeds: {} broke a rule; {:.0} simulated hours, {} steps in {:.1} s",
+            "{} {subject}: {} broke a rule; {:.0} simulated hours, {} steps in {:.1} s",
             self.seeds,
             self.seeds - completed.len(),
             completed.iter().map(|run| run.time).sum::<Duration>().as_secs_f64() / 3600.0,
             completed.iter().map(|run| run.steps).sum::<u64>(),
             began.elapsed().as_secs_f64(),
         );
+
         // Shrink and trace only the first finding of each rule, for up to three rules.
         let mut rules = Vec::new();
         for (i, result) in results.iter().enumerate() {
             let Err(violation) = result else { continue };
-            println!("seed {}: {violation}", self.start + i as u64);
+            let seed = self.start + i as u64;
+            println!("seed {seed}: {violation}");
             if !rules.contains(&violation.rule) && rules.len() < 3 {
                 rules.push(violation.rule);
-                print_finding(&scenario(i), violation.clone(), self.nodes, 60);
+                explain(seed, violation);
             }
         }
-        if rules.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        rules.is_empty()
     }
 }
 
@@ -82,19 +112,28 @@ impl Replay {
         if let Some(keep) = &self.keep {
             scenario = scenario.keeping(keep);
         }
-        let result = run_scenario(&scenario, None);
+        let result =
+            if self.theft { run_theft(self.seed, false, None) } else { run_scenario(&scenario, None) };
         if let (Err(violation), true) = (&result, self.shrink) {
             print_finding(&scenario, violation.clone(), self.nodes, 400);
             return ExitCode::FAILURE;
         }
+
         let concerned = result.as_ref().err().map(|violation| violation.nodes.clone()).unwrap_or_default();
-        println!("{}", trace(&scenario, (!self.trace).then_some(&concerned)));
+        let nodes = (!self.trace).then_some(&concerned);
+        println!("{}", if self.theft { trace_theft(self.seed, nodes) } else { trace(&scenario, nodes) });
         match &result {
             Ok(run) => println!("no rule broken; digest {:016x}, {:.0?} simulated", run.digest, run.time),
             Err(violation) => println!("{violation}"),
         }
         if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
+}
+
+/// Prints the end of the trace of a scenario with a stolen member, and the command that repeats it.
+fn print_theft(seed: u64, violation: &Violation) {
+    println!("{}\n{violation}", tail(&trace_theft(seed, Some(&violation.nodes)), 120));
+    println!("to reproduce: serf-sim replay --theft --seed {seed}\n");
 }
 
 /// Prints a short scenario that breaks the same rule, its trace, and the command that repeats it.
@@ -134,7 +173,21 @@ fn shrink(scenario: &Scenario, mut violation: Violation, attempts: usize) -> (Ve
 
 /// Runs a scenario and returns its trace, with the events of these nodes, or of all nodes.
 fn trace(scenario: &Scenario, nodes: Option<&Vec<usize>>) -> String {
-    let mut out = format!("seed {}, {} nodes, {:?}\n", scenario.seed, scenario.nodes, scenario.link);
+    let title = format!("seed {}, {} nodes, {:?}", scenario.seed, scenario.nodes, scenario.link);
+    record(&title, nodes, |tracer| run_scenario(scenario, Some(tracer)))
+}
+
+fn trace_theft(seed: u64, nodes: Option<&Vec<usize>>) -> String {
+    let title = format!("seed {seed}, with a stolen member");
+    record(&title, nodes, |tracer| run_theft(seed, false, Some(tracer)))
+}
+
+fn record(
+    title: &str,
+    nodes: Option<&Vec<usize>>,
+    run: impl FnOnce(Tracer<'_>) -> Result<Completed, Violation>,
+) -> String {
+    let mut out = format!("{title}\n");
     let mut trace = |now: serfdom_proto::swim::Instant, event: TraceEvent<'_>| {
         let now = now.as_nanos() as f64 / 1e9;
         let _ = match event {
@@ -147,7 +200,7 @@ fn trace(scenario: &Scenario, nodes: Option<&Vec<usize>>) -> String {
         };
     };
     // The result is known: this run repeats an earlier one.
-    let _ = run_scenario(scenario, Some(&mut trace));
+    let _ = run(&mut trace);
     out
 }
 

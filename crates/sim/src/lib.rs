@@ -24,6 +24,7 @@ mod queue;
 mod random;
 mod runner;
 mod scenario;
+mod signatures;
 mod sim;
 mod state_disk;
 mod testbed;
@@ -32,8 +33,12 @@ pub use check::Violation;
 pub use hostile::{Attack, Base, Claim, Forged, Number};
 pub use network::{Fault, Latency, Link, Network, NodeIndex, PairLink, Traffic};
 pub use random::random;
+#[doc(hidden)]
+pub use runner::theft::run_theft;
 pub use runner::{Completed, TraceEvent, Tracer, run_scenario};
 pub use scenario::{Action, Scenario};
+#[doc(hidden)]
+pub use signatures::ModelSignatures;
 pub use sim::{Profile, Sim, profile};
 pub use state_disk::StateDisk;
 pub use testbed::Testbed;

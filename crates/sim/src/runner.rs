@@ -5,6 +5,7 @@ mod outage;
 mod restarts;
 mod sites;
 mod state;
+pub(crate) mod theft;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -116,12 +117,16 @@ fn run_in_sites(scenario: &Scenario, sites: Vec<usize>, tracer: Tracer<'_>) -> R
         sites,
         tracer,
     };
-    catch_unwind(AssertUnwindSafe(|| runner.run_scenario(scenario))).unwrap_or_else(|panic| {
+    catch_panic(|| runner.run_scenario(scenario))?;
+    Ok(Completed { digest: runner.sim.digest(), time: runner.sim.elapsed(), steps: runner.sim.traffic.steps })
+}
+
+fn catch_panic(run: impl FnOnce() -> Verdict) -> Verdict {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
         let literal = panic.downcast_ref::<&str>().map(ToString::to_string);
         let what = panic.downcast_ref().cloned().or(literal).unwrap_or_default();
         Err(Violation { rule: "nodes do not panic", what, nodes: Vec::new() })
-    })?;
-    Ok(Completed { digest: runner.sim.digest(), time: runner.sim.elapsed(), steps: runner.sim.traffic.steps })
+    })
 }
 
 impl Runner<'_> {
