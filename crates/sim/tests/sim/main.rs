@@ -8,4 +8,5 @@ mod simulator;
 mod sites;
 mod state;
 mod testbed;
+mod trust;
 mod unreachable;
