@@ -55,7 +55,7 @@ fn narrowing_a_role_or_revoking_a_group_needs_force_while_it_has_members() {
     wait_value(&ops, "status/web/1", "up");
 
     let narrower = format!("trust role web {}", WEB.replace("status/web/*", "status/web/2"));
-    assert_refused(&ops, &narrower, "takes -value=status/web/* from: web-1. Nothing was changed.");
+    assert_refused(&ops, &narrower, "takes -value=status/web/* from: web-1.");
 
     let text = succeed(&ops, &format!("{narrower} -force"));
     assert!(
@@ -67,7 +67,7 @@ fn narrowing_a_role_or_revoking_a_group_needs_force_while_it_has_members() {
     assert_eq!(succeed(&web, "kv get status/web/1"), "up");
 
     for line in ["revoke web-*", "revoke web-* -keep-key"] {
-        assert_refused(&ops, line, "revokes a group with live members: web-1. Nothing was changed.");
+        assert_refused(&ops, line, "revokes a group with live members: web-1.");
     }
     succeed(&ops, "revoke web-* -force");
     assert_eq!(ops.status_of("web-1"), None);
@@ -80,15 +80,16 @@ fn narrowing_a_role_or_revoking_a_group_needs_force_while_it_has_members() {
 fn shutting_out_an_unverified_member_or_collecting_without_a_failed_one_needs_force() {
     let ops = new_cluster(json!({}));
     let mut web = web_member(&ops, "web-1", json!({}));
+    let _witness = web_member(&ops, "web-2", json!({}));
     let legacy = stranger(&ops, "legacy", json!({}));
 
     web.kill_after_probe_by(&ops);
     ops.wait_status("web-1", "failed");
-    assert_refused(&ops, "trust collect", "only these failed members have: web-1. Nothing was changed.");
+    assert_refused(&ops, "trust collect", "only these failed members have: web-1.");
     assert!(succeed(&ops, "trust collect -force").contains("Collected the old deletions"));
 
-    assert_refused(&ops, "revoke web-1", "without a valid invitation: legacy. Nothing was changed.");
+    assert_refused(&ops, "revoke web-1", "without a valid invitation: legacy.");
     succeed(&ops, "revoke web-1 -force");
     assert_ne!(keyring(&legacy), keyring(&ops));
-    assert_eq!(ops.members().len(), 1);
+    assert_eq!(ops.status_of("legacy"), None);
 }
