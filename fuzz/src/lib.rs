@@ -10,6 +10,7 @@ mod model;
 mod node;
 pub mod seeds;
 mod state_file;
+mod trust;
 
 #[path = "../../crates/proto/tests/proto/serf/any_file.rs"]
 mod any_file;
@@ -18,6 +19,9 @@ mod conversation;
 #[allow(dead_code, reason = "the tests of the simulator use more of it")]
 #[path = "../../crates/sim/tests/sim/state/forged.rs"]
 mod forged;
+#[allow(dead_code, reason = "the simulator uses more of it")]
+#[path = "../../crates/sim/src/runner/theft/forgery.rs"]
+mod forgery;
 #[allow(dead_code, reason = "the property tests use more of it")]
 #[path = "../../crates/client/tests/client/arbitrary.rs"]
 mod rpc_client;
@@ -27,23 +31,26 @@ mod wire;
 pub use mdns::mdns;
 pub use node::node;
 pub use state_file::state_file;
+pub use trust::{records, trust};
 
 /// Runs one input. Panics if it breaks a rule.
 pub type Target = fn(&[u8]);
 
 /// Name and function of each target.
-pub const TARGETS: [(&str, Target); 11] = [
+pub const TARGETS: [(&str, Target); 13] = [
     ("codec", codec),
     ("compressed", compressed),
     ("mdns", mdns),
     ("node", node),
     ("packet", packet),
     ("queries", queries),
+    ("records", records),
     ("rpc", rpc),
     ("sealed", sealed),
     ("snapshot", snapshot),
     ("state_file", state_file),
     ("stream", stream),
+    ("trust", trust),
 ];
 
 /// Input: a MessagePack value.
@@ -118,5 +125,5 @@ mod tests {
         };
     }
 
-    targets!(codec compressed mdns node packet queries rpc sealed snapshot state_file stream);
+    targets!(codec compressed mdns node packet queries records rpc sealed snapshot state_file stream trust);
 }

@@ -54,6 +54,8 @@ pub fn of(target: &str) -> Seeds {
         "snapshot" => snapshots(),
         "state_file" => crate::state_file::seeds(),
         "node" => crate::node::seeds(),
+        "records" => crate::trust::record_seeds(),
+        "trust" => crate::trust::trust_seeds(),
         "mdns" => crate::mdns::seeds(),
         other => panic!("no target is called {other}"),
     }

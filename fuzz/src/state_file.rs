@@ -4,11 +4,14 @@
 #[path = "../../crates/serfdom/src/store/state/format.rs"]
 mod format;
 
+use serfdom_proto::serf::trust::Proof;
+
 use crate::seeds::Seeds;
 use format::{HEADER_LEN, ReadError, Tail, VERSION};
 
 const FORMAT_1: &[u8] = include_bytes!("../../compatibility/formats/state-1.bin");
 const FORMAT_2: &[u8] = include_bytes!("../../compatibility/formats/state-2.bin");
+const FORMAT_3: &[u8] = include_bytes!("../../compatibility/formats/state-3.bin");
 
 /// Input: a byte of options, a state file. With an odd first byte, the rest is the body of a record instead, which
 /// gets valid checksums. The second bit selects format 1 for it.
@@ -23,8 +26,8 @@ pub fn state_file(bytes: &[u8]) {
     }
 }
 
-/// The records that are read must encode to exactly the bytes before the end or the damage. Those of format 1
-/// must be read again after their migration.
+/// The records that are read must encode to exactly the bytes before the end or the damage. Those of an earlier
+/// format must be read again after their migration.
 fn check(file: &[u8]) {
     let mut encoded = format::header(VERSION);
     let mut records = Vec::new();
@@ -46,7 +49,7 @@ fn check(file: &[u8]) {
     };
     if whole == 0 {
         assert_eq!(encoded.len(), HEADER_LEN);
-    } else if file.starts_with(&format::header(1)) {
+    } else if !file.starts_with(&format::header(VERSION)) {
         let mut migrated = Vec::new();
         format::read(&encoded[..], |record| migrated.push(record)).expect("a migrated file can be read");
         assert_eq!(migrated, records);
@@ -57,9 +60,13 @@ fn check(file: &[u8]) {
 
 pub(crate) fn seeds() -> Seeds {
     let value = [&[1, 1][..], &[7; 24], b"\x02n1\x03\0keyvalue"].concat();
+    let signed = |kind: u8| [&[1, kind][..], &[1; Proof::LEN], &value[1..]].concat();
     vec![
         ("format 1".to_owned(), [&[0][..], FORMAT_1].concat()),
         ("format 2".to_owned(), [&[0][..], FORMAT_2].concat()),
+        ("format 3".to_owned(), [&[0][..], FORMAT_3].concat()),
+        ("signed value".to_owned(), signed(8)),
+        ("record of the admin key".to_owned(), signed(9)),
         ("zero-filled tail".to_owned(), [&[0][..], &FORMAT_1[..100], &[0; 50]].concat()),
         ("value".to_owned(), value),
         ("member state".to_owned(), b"\x01\x03\xa4role\xa2db".to_vec()),
