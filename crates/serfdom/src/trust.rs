@@ -23,7 +23,7 @@
 //! let mut config = Config { bind: "127.0.0.1:0".parse()?, ..Config::local("web-1") };
 //! config.credential = Some(trust::read_credential(&credential.to_text())?);
 //! let (web, _) = Serf::start(config).await?;
-//! web.join([ops.local_addr()]).await?;
+//! web.join([ops.local_addr().to_string()]).await?;
 //! web.caught_up().await?;
 //!
 //! web.values().put("status/web/1", "up").await?;
@@ -207,6 +207,12 @@ impl Trust<'_> {
     /// Those of [`Trust::define_role`].
     pub async fn collect(self, admin: &AdminKey) -> Result<Vec<String>, Error> {
         self.add_record(admin.raise_floor(self.next_floor())).await
+    }
+
+    /// [`Status::digest`], without reading the values.
+    #[doc(hidden)]
+    pub fn records_digest(self) -> u64 {
+        self.driver.read(Node::records_digest)
     }
 
     /// The stamp for the next version of a role.

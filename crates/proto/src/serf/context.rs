@@ -188,7 +188,7 @@ impl Context {
     /// Counts and logs a message of `sender` that fails a check, unless the order of honest messages explains that.
     pub(crate) fn record_refusal(&mut self, subject: &str, sender: &[u8], error: &TrustError) {
         let Some(verifier) = &mut self.verifier else { return };
-        if error.is_early() || matches!(error, TrustError::Repeated | TrustError::Collected) {
+        if error.is_early() || *error == TrustError::Repeated {
             return;
         }
 

@@ -192,7 +192,8 @@ impl Layer {
         } else if self.recovery.first_state().is_settling(now) {
             Readiness::Settling
         } else if table.len() > 1 && lacks(Set::MemberStates) {
-            Readiness::HasMembers
+            // Without their states, a node that enforces roles can verify no member.
+            if self.cx.enforces_roles() { Readiness::Settling } else { Readiness::HasMembers }
         } else if self.awaits_values() {
             Readiness::HasMemberStates
         } else {

@@ -417,7 +417,12 @@ impl Node {
     /// error. A longer wait is usually in vain.
     #[doc(hidden)]
     pub fn expected_end(&self, phase: Readiness) -> Instant {
-        self.layer.recovery().first_state().expected_end(phase)
+        let awaits_states = phase == Readiness::Settling && self.cx().enforces_roles();
+        self.layer.recovery().first_state().expected_end(if awaits_states {
+            Readiness::HasMembers
+        } else {
+            phase
+        })
     }
 
     /// Flushes coalesced events and requests the last writes of the snapshot and the replicated state.

@@ -34,6 +34,8 @@ messages! {
         pub(crate) lost_sites: List<'a, &'a [u8]> = LostSites,
         /// The members whose departure a node that enforces roles has not reported yet.
         pub(crate) in_doubt: List<'a, &'a [u8]> = InDoubt,
+        /// The signed messages that the node has accepted.
+        pub(crate) replays: &'a [u8] = Replays,
     }
 
     /// How far the node has come since its start.

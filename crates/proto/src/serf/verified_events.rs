@@ -39,9 +39,24 @@ pub(crate) struct VerifiedEvents {
     invitations: BTreeMap<Name, u64>,
     /// The members whose record, state or role may have changed.
     changed: BTreeSet<Name>,
-    /// The members whose departure is in doubt, each with the number of questions so far.
-    checks: TimeMap<Name, u32>,
+    /// The members whose departure is in doubt.
+    checks: TimeMap<Name, Check>,
     reply: Option<(Instant, Proof)>,
+}
+
+/// The questions to one member.
+#[derive(Debug, Clone, Copy)]
+struct Check {
+    /// A reply must repeat it. So a flood from elsewhere can neither cost signatures nor displace the true reply.
+    id: u64,
+    questions: u32,
+    replies: u32,
+}
+
+impl Check {
+    fn new(cx: &mut Context) -> Self {
+        Self { id: cx.rng.next_u64(), questions: 0, replies: 0 }
+    }
 }
 
 impl VerifiedEvents {
@@ -94,12 +109,16 @@ impl VerifiedEvents {
         }
 
         let now = cx.now();
-        while let Some((_, name, questions)) = self.checks.pop_if(|due| due <= now) {
+        while let Some((_, name, check)) = self.checks.pop_if(|due| due <= now) {
             let Some(reported) = self.reported.get(&name) else { continue };
-            if questions < QUESTIONS && !cx.is_me(name.as_bytes()) {
-                let question = extension::encode(cx, Kind::AliveRequest, 0, 0, &true);
+            if check.questions < QUESTIONS && !cx.is_me(name.as_bytes()) {
+                let question = extension::encode(cx, Kind::AliveRequest, check.id, 0, &true);
                 cx.send(Peer::new(reported.identity.addr.clone(), name.clone()), question);
-                self.checks.insert(name, now + QUESTION_PAUSE, questions + 1);
+                self.checks.insert(
+                    name,
+                    now + QUESTION_PAUSE,
+                    Check { questions: check.questions + 1, ..check },
+                );
                 continue;
             }
 
@@ -135,7 +154,7 @@ impl VerifiedEvents {
 
         if last.status.is_present() {
             if self.checks.get(name).is_none() {
-                self.checks.insert(name.clone(), cx.now(), 0);
+                self.checks.insert(name.clone(), cx.now(), Check::new(cx));
             }
         } else if let Some(record) = record {
             if (last.status, record.status()) == (Status::Failed, Status::Left) {
@@ -168,28 +187,25 @@ impl VerifiedEvents {
         let sign = || (now, verifier.sign(now, Statement::Alive(cx.name().as_bytes()), &[]));
         let (_, proof) = self.reply.get_or_insert_with(sign);
 
-        let reply = extension::encode(cx, Kind::Alive, 0, 0, &proof.as_bytes());
+        let reply = extension::encode(cx, Kind::Alive, header.id, 0, &proof.as_bytes());
         cx.send(Peer::new(from.clone(), header.from.into()), reply);
     }
 
     /// Handles the reply of a member whose departure is in doubt.
-    pub(crate) fn receive_reply(&mut self, cx: &mut Context, from: &Address, name: &[u8], proof: &[u8]) {
-        let now = cx.now();
-        let is_asked = self.checks.get(name).is_some_and(|(_, questions)| *questions > 0);
-        let Some(verifier) = cx.verifier.as_mut().filter(|_| is_asked) else { return };
+    pub(crate) fn receive_reply(&mut self, cx: &mut Context, header: Header<'_>, proof: &[u8]) {
+        let (now, name) = (cx.now(), header.from);
+        let Some((due, &check)) = self.checks.get(name) else { return };
+        let is_awaited = check.id == header.id && check.replies < check.questions;
+        let Some(verifier) = cx.verifier.as_mut().filter(|_| is_awaited) else { return };
 
         let proof = Proof::from_bytes(proof);
         let statement = Statement::Alive(name);
-        let signed = Signed {
-            source: &from.host,
-            proof: proof.as_ref(),
-            statement,
-            author: name,
-            need: Need::Invitation,
+        let signed =
+            Signed { source: None, proof: proof.as_ref(), statement, author: name, need: Need::Invitation };
+        match verifier.verify_once(now, signed) {
+            Ok(_) => self.checks.insert(name.into(), now + RECHECK_PAUSE, Check::new(cx)),
+            Err(_) => self.checks.insert(name.into(), due, Check { replies: check.replies + 1, ..check }),
         };
-        if verifier.verify_once(now, signed).is_ok() {
-            self.checks.insert(name.into(), now + RECHECK_PAUSE, 0);
-        }
     }
 }
 

@@ -147,7 +147,7 @@ impl Events {
 
     /// Stores the events in the full state of this node's predecessor, which has reported them.
     pub(crate) fn remember(&mut self, cx: &mut Context, state: &PushPull<'_>, encoded_state: &[u8]) {
-        let mut proofs = signed::remember_proofs(cx, encoded_state);
+        let mut proofs = signed::proofs_in(encoded_state);
         let mut slots: Vec<UserEvents<'_>> = state.events.iter().flatten().collect();
         slots.sort_by_key(|slot| slot.ltime);
 

@@ -54,6 +54,18 @@ pub(crate) fn verify(
     event: &UserEvent<'_>,
     message: &[u8],
 ) -> Result<Option<Proof>, TrustError> {
+    check(cx, source, event, message).inspect_err(|error| {
+        let proof = read_proof(message);
+        cx.record_refusal("event", proof.as_ref().map_or(&[], Proof::attachment), error);
+    })
+}
+
+fn check(
+    cx: &mut Context,
+    source: &Host,
+    event: &UserEvent<'_>,
+    message: &[u8],
+) -> Result<Option<Proof>, TrustError> {
     let now = cx.now();
     let Some(verifier) = &mut cx.verifier else { return Ok(None) };
 
@@ -61,14 +73,8 @@ pub(crate) fn verify(
     let author = proof.as_ref().map_or(&[][..], Proof::attachment);
     let statement = Statement::Event(&encode(MessageKind::UserEvent, event));
     let need = Need::Name(Right::Event, event.name);
-
-    match verifier.verify_once(now, Signed { source, proof: proof.as_ref(), statement, author, need }) {
-        Ok(_) => Ok(proof),
-        Err(error) => {
-            cx.record_refusal("event", author, &error);
-            Err(error)
-        }
-    }
+    let signed = Signed { source: Some(source), proof: proof.as_ref(), statement, author, need };
+    verifier.verify_once(now, signed).map(|_| proof)
 }
 
 /// The signed events in an encoded full state, each with its message.
@@ -80,19 +86,13 @@ fn events_in(state: &[u8]) -> impl Iterator<Item = (UserEvent<'_>, &[u8])> {
 /// The Lamport time, the name and the payload of an event.
 type EventKey<'a> = (u64, &'a [u8], Cow<'a, [u8]>);
 
-/// Returns the proofs in the full state of this node's predecessor, which has verified them.
-pub(super) fn remember_proofs<'a>(
-    cx: &mut Context,
-    state: &'a [u8],
-) -> BTreeMap<EventKey<'a>, (Proof, bool)> {
-    let now = cx.now();
+/// The proofs in the full state of this node's predecessor, which has verified them.
+pub(super) fn proofs_in(state: &[u8]) -> BTreeMap<EventKey<'_>, (Proof, bool)> {
     let mut proofs = BTreeMap::new();
-    let Some(verifier) = &mut cx.verifier else { return proofs };
-
-    for (event, message) in events_in(state) {
-        let Some(proof) = read_proof(message) else { continue };
-        verifier.remember(now, &proof);
-        proofs.insert((event.ltime, event.name, event.payload.unwrap_or_default()), (proof, event.coalesce));
+    for (UserEvent { ltime, name, payload, coalesce }, message) in events_in(state) {
+        if let Some(proof) = read_proof(message) {
+            proofs.insert((ltime, name, payload.unwrap_or_default()), (proof, coalesce));
+        }
     }
     proofs
 }
@@ -134,17 +134,12 @@ impl Events {
         let mut merged = 0;
 
         for (event, message) in events_in(state) {
-            // A peer with a slower clock still sends an event that this node would count as a refusal.
-            let is_timely =
-                |proof: Proof| cx.verifier.as_ref().is_some_and(|it| it.check_time(cx.now(), &proof).is_ok());
-            if event.ltime < start
-                || check_length(&event).is_err()
-                || !read_proof(message).is_some_and(is_timely)
-            {
+            if event.ltime < start || check_length(&event).is_err() {
                 continue;
             }
 
-            if let Ok(proof) = verify(cx, &source, &event, message) {
+            // Each exchange has the event again, so an error is not counted.
+            if let Ok(proof) = check(cx, &source, &event, message) {
                 on_event(self.receive(cx, cutoff, &event, proof, Delivery::Direct));
                 merged += 1;
             }

@@ -134,7 +134,7 @@ impl Layer {
                 self.verified_events.receive_question(&mut self.cx, from, header)
             }
             extension::Kind::Alive => {
-                self.verified_events.receive_reply(&mut self.cx, from, header.from, body.str()?);
+                self.verified_events.receive_reply(&mut self.cx, header, body.str()?);
             }
             _ if is_request => self.requests.receive(&mut self.cx, table, from, kind, header, body)?,
             _ => self.replica.receive(&mut self.cx, table, &from.host, kind, header, body)?,

@@ -34,6 +34,7 @@ impl Layer {
         let lost_sites: Vec<&[u8]> = self.sites.names().map(Name::as_bytes).collect();
 
         let in_doubt = self.verified_events.in_doubt();
+        let replays = self.cx.verifier.as_ref().map(|verifier| verifier.resumption()).unwrap_or_default();
         let resumption = Resumption {
             format: FORMAT,
             label: &self.cx.config().gossip.label,
@@ -42,6 +43,7 @@ impl Layer {
             full_state: &full_state,
             lost_sites: List::of(&lost_sites),
             in_doubt: List::of(&in_doubt),
+            replays: &replays,
             progress: Progress {
                 has_joined: self.joins.has_joined(),
                 is_merged: first_state.is_merged(),
@@ -110,6 +112,9 @@ impl Layer {
 
     /// Continues where the predecessor of this node has ended. No event reports what it has reported.
     pub(crate) fn resume(&mut self, gossip: &mut Gossip, resumption: &Resumption<'_>) {
+        if let Some(verifier) = &mut self.cx.verifier {
+            verifier.resume(resumption.replays);
+        }
         self.resume_members(gossip, resumption);
         self.resume_sites(gossip, resumption);
         self.resume_clocks(resumption);

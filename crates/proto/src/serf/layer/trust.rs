@@ -56,7 +56,7 @@ impl Layer {
         if self.replica.take_record_news() {
             self.release_early_messages();
         }
-        self.verified_events.record_changes(self.replica.take_changed_owners());
+        self.verified_events.record_changes(self.replica.take_changed_owners(&self.cx, self.members.table()));
         let replica = &self.replica;
         self.verified_events
             .advance(&mut self.cx, self.members.table(), |cx, record| replica.verify_member(cx, record));

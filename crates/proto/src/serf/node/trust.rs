@@ -4,6 +4,7 @@ use super::Node;
 use crate::serf::config::Config;
 use crate::serf::event::UserEvent;
 use crate::serf::member::Member;
+use crate::serf::replication::replica::Set;
 use crate::serf::state::Stored;
 use crate::serf::trust::{Role, Status, TrustError, VerifiedMember};
 use crate::serf::verifier;
@@ -14,6 +15,12 @@ impl Node {
     /// all shared values.
     pub fn trust_status(&self) -> Option<Status> {
         self.layer.trust_status()
+    }
+
+    /// [`Status::digest`], without reading the values.
+    #[doc(hidden)]
+    pub fn records_digest(&self) -> u64 {
+        self.layer.replica().digest(Set::Records)
     }
 
     /// A member with its signed tags and its role, or why it is not verified. `None` if no member has this name.

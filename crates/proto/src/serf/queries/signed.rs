@@ -48,7 +48,7 @@ pub(crate) fn verify(
     serf::put(&mut unsigned, MessageKind::Query, |writer| query.write(writer));
     let proof = read_proof(message);
     let signed = Signed {
-        source,
+        source: Some(source),
         proof: proof.as_ref(),
         statement: Statement::Query(&unsigned),
         author: query.source_node,

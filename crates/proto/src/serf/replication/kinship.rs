@@ -32,6 +32,8 @@ pub(super) struct Kinship {
     kin: BTreeSet<Name>,
     /// The members that this node exchanges no values with, and their IDs.
     foreign: BTreeMap<Name, u64>,
+    /// For a node that enforces roles: the members whose copies do not count.
+    unverified: BTreeSet<Name>,
     /// The members that this node has joined, before its ID was settled.
     seeds: Vec<Address>,
     is_caught_up: bool,
@@ -77,7 +79,16 @@ impl Kinship {
         cx: &mut Context,
         table: &'a Table,
     ) -> impl Iterator<Item = &'a Record> + use<'a> {
-        extension::readers(cx, table).filter(|record| !self.is_foreign(record.name()))
+        extension::readers(cx, table)
+            .filter(|record| !self.is_foreign(record.name()) && !self.unverified.contains(record.name()))
+    }
+
+    pub(super) fn set_unverified(&mut self, name: &Name, is_unverified: bool) {
+        if is_unverified {
+            self.unverified.insert(name.clone());
+        } else {
+            self.unverified.remove(name);
+        }
     }
 
     fn announce(&self, cx: &mut Context) {

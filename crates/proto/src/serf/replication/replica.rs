@@ -65,7 +65,7 @@ pub(crate) struct Replica {
     reviews: upkeep::Reviews,
     /// Whether the disk is known to lack values. Even a node without a cluster then needs a peer or an operator.
     has_gaps: bool,
-    record_news: trust::RecordNews,
+    trust: trust::TrustState,
 }
 
 // Reading
@@ -93,7 +93,7 @@ impl Replica {
             brought: upkeep::Brought::default(),
             reviews: upkeep::Reviews::default(),
             has_gaps: stored.is_damaged || !(stored.is_complete || stored.values.is_empty()),
-            record_news: trust::RecordNews::default(),
+            trust: trust::TrustState::default(),
         };
 
         replica.restore_records(cx, stored.records, &mut stored.values);
@@ -164,7 +164,13 @@ impl Replica {
     /// The current entry of a key and its former versions, newest first.
     pub(crate) fn versions(&self, key: &Name) -> impl Iterator<Item = &Entry> + use<'_> {
         let current = self.sets.store(Set::Values).get(key.as_bytes());
-        current.into_iter().chain(self.sets.history().of(key))
+        // A disk also keeps the version that an equal one has replaced.
+        let former = self
+            .sets
+            .history()
+            .of(key)
+            .skip_while(move |entry| current.is_some_and(|it| it.has_content_of(entry)));
+        current.into_iter().chain(former)
     }
 
     /// The deleted keys with a prefix whose last value is known: each deletion with that value.
@@ -366,6 +372,7 @@ impl Replica {
         }
         if reader.is_none() {
             self.clocks.remove_member(name);
+            self.trust.foreign.remove(name);
             self.kinship.remove_member(cx, name, table.status(name.as_bytes()) == Status::Failed);
             for comparison in self.handover.comparisons().chain(self.rounds.comparison()) {
                 comparison.give_up(name.as_bytes());

@@ -39,6 +39,10 @@ pub(super) enum Merged {
     Refuted,
     /// It is invalid, or exceeds a limit.
     Refused,
+    /// It may be valid, but its source has sent too many invalid signatures.
+    Unchecked,
+    /// It is a record of another admin key.
+    Foreign,
 }
 
 /// The shared values, and the states of the members. The state of a member that is gone is hidden.
@@ -110,8 +114,8 @@ impl Sets {
             return Merged::Refused;
         }
 
-        if cx.verifier.is_some() && !self.admit(cx, source, set, &mut entry) {
-            return Merged::Refused;
+        if let Err(refusal) = self.admit(cx, source, set, &mut entry) {
+            return refusal;
         }
 
         match owner {

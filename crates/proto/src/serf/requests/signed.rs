@@ -44,10 +44,14 @@ pub(super) fn verify_call(
 
     let proof = Proof::from_bytes(request.proof).filter(|proof| proof.attachment().is_empty());
     let statement = Statement::Call { from: header.from, to: request.to, id: header.id, body: request.body };
-    let signed =
-        Signed { source, proof: proof.as_ref(), statement, author: header.from, need: Need::Invitation };
-    // No file has the calls of the previous process.
-    let is_new = proof.as_ref().map_or(Ok(()), |proof| verifier.check_after_start(now, proof));
+    let signed = Signed {
+        source: Some(source),
+        proof: proof.as_ref(),
+        statement,
+        author: header.from,
+        need: Need::Invitation,
+    };
+    let is_new = proof.as_ref().map_or(Ok(()), |proof| verifier.check_after_start(proof));
 
     let result = is_new.and_then(|()| verifier.verify_once(now, signed));
     result.map(Some).inspect_err(|error| cx.record_refusal("call", header.from, error))
@@ -79,7 +83,9 @@ pub(super) fn verify_reply(
     let proof = Proof::from_bytes(response.proof);
     let statement = reply(me.as_bytes(), call_proof.as_bytes(), response);
     let author = sent.to.as_bytes();
-    let result = verifier
-        .verify(now, Signed { source, proof: proof.as_ref(), statement, author, need: Need::Invitation });
+    let result = verifier.verify(
+        now,
+        Signed { source: Some(source), proof: proof.as_ref(), statement, author, need: Need::Invitation },
+    );
     result.map(drop).inspect_err(|error| cx.record_refusal("response", author, error))
 }

@@ -53,12 +53,12 @@ pub enum TrustError {
     /// The time of the message is this many seconds ahead of this node's clock, or behind it if negative.
     #[error("its time differs by {0:+}s from the clock of the receiver: synchronize the clocks")]
     WrongTime(i64),
+    /// The request is older than the process of its recipient, so it may be a repetition.
+    #[error("it was signed before its recipient started: repeat it, or synchronize the clocks")]
+    BeforeStart,
     /// The node has received the message before.
     #[error("it is a repetition")]
     Repeated,
-    /// The value is older than the last collection of deletions.
-    #[error("it is older than the last collection")]
-    Collected,
     /// The member is listed at another address than the one that it has signed.
     #[error("it has signed another address")]
     WrongAddress,

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use crate::serf::query::INTERNAL_PREFIX;
 use crate::serf::sites::{SITE_TAG, ZONE_TAG};
 
-/// Tags that only describe their own member, and select it for nothing.
+/// The agent sets these tags itself. Without them, a member would count as in service, or as part of another site.
 const FREE_TAGS: [&str; 5] = ["drained", "failing", "port", SITE_TAG, ZONE_TAG];
 
 /// A kind of action that a role can allow. Each takes patterns: a name, or a prefix followed by `*`.

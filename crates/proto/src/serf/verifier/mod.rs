@@ -19,6 +19,7 @@ use crate::serf::trust::proof::{ADMIN_ID, Statement};
 use crate::serf::trust::records::{Need, Records};
 use crate::serf::trust::{Credential, Proof, Role, TrustError};
 use crate::swim::{Address, Host, Instant, Name};
+use crate::wire::{Dialect, Reader, Writer};
 
 /// The number of different refusals that the status has.
 const REFUSALS_MAX: usize = 8;
@@ -26,8 +27,8 @@ const REFUSALS_MAX: usize = 8;
 /// A received message with its proof.
 #[derive(Clone, Copy)]
 pub(crate) struct Signed<'a> {
-    /// The host that has passed it to this node.
-    pub(crate) source: &'a Host,
+    /// The host that has passed it to this node. `None` if the caller limits the attempts itself.
+    pub(crate) source: Option<&'a Host>,
     pub(crate) proof: Option<&'a Proof>,
     pub(crate) statement: Statement<'a>,
     /// The name of the node that has made it.
@@ -46,6 +47,7 @@ pub(crate) struct Verifier {
     announcement: Vec<u8>,
     replays: Replays,
     budget: Budget,
+    /// Since when `replays` has all calls.
     started: Instant,
     clock_step: i64,
     /// Newest first.
@@ -140,12 +142,28 @@ impl Verifier {
         if Duration::from_nanos(date.abs_diff(proof.time())) <= WINDOW {
             return Ok(());
         }
-        Err(wrong_time(date, proof))
+        Err(TrustError::WrongTime(((i128::from(proof.time()) - i128::from(date)) / 1_000_000_000) as i64))
     }
 
-    /// Refuses a message that the previous process of this node may have accepted.
-    pub(crate) fn check_after_start(&self, now: Instant, proof: &Proof) -> Result<(), TrustError> {
-        if proof.time() >= self.date(self.started) { Ok(()) } else { Err(wrong_time(self.date(now), proof)) }
+    /// Refuses a call that an earlier process of this node may have accepted. No file has those.
+    pub(crate) fn check_after_start(&self, proof: &Proof) -> Result<(), TrustError> {
+        if proof.time() >= self.date(self.started) { Ok(()) } else { Err(TrustError::BeforeStart) }
+    }
+
+    /// What the successor of this node needs to recognize repetitions.
+    pub(crate) fn resumption(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        Writer::new(&mut bytes, Dialect::Gossip).uint(self.date(self.started));
+        self.replays.write(&mut bytes);
+        bytes
+    }
+
+    /// Continues from the result of [`Verifier::resumption`]. A predecessor without a credential has none.
+    pub(crate) fn resume(&mut self, bytes: &[u8]) {
+        let mut reader = Reader::new(bytes);
+        if let (Ok(started), Ok(replays)) = (reader.uint(), Replays::read(&mut reader)) {
+            (self.started, self.replays) = (Instant::from_nanos(started), replays);
+        }
     }
 
     /// Checks the rights and the signature of a message. Returns the role of its signer.
@@ -161,15 +179,20 @@ impl Verifier {
     pub(crate) fn authenticate(
         &mut self,
         now: Instant,
-        source: &Host,
+        source: Option<&Host>,
         proof: &Proof,
         statement: Statement<'_>,
     ) -> Result<(), TrustError> {
         let key = self.records.invitation(proof.signer())?.key;
-        self.spend_budget(now, source, |verifier| {
+        let check = |verifier: &Self| {
             let is_valid = verifier.credential.scheme().verify(&key, proof, statement);
             if is_valid { Ok(()) } else { Err(TrustError::BadSignature) }
-        })
+        };
+
+        match source {
+            Some(source) => self.spend_budget(now, source, check),
+            None => check(self),
+        }
     }
 
     /// Runs a costly step, unless the source has caused too many failures. An error counts as one.
@@ -196,11 +219,6 @@ impl Verifier {
     pub(crate) fn refusals(&self, now: Instant) -> Vec<(String, Duration)> {
         self.refusals.iter().map(|(text, at)| (text.clone(), now.since(*at))).collect()
     }
-}
-
-fn wrong_time(date: u64, proof: &Proof) -> TrustError {
-    let nanos = i128::from(proof.time()) - i128::from(date);
-    TrustError::WrongTime(nanos.div_euclid(1_000_000_000) as i64)
 }
 
 /// Checks that the admin key of a credential has signed the entry of a record.

@@ -1,9 +1,11 @@
 //! Recognizes signed events, queries and calls that the node has accepted before.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::serf::trust::Proof;
+use crate::wire::{Dialect, Malformed, Reader, Writer};
 
 /// How far the time of a message may be from the clock of its receiver.
 pub(crate) const WINDOW: Duration = Duration::from_secs(5 * 60);
@@ -56,6 +58,29 @@ impl Replays {
         let seen = self.signers.entry(proof.signer()).or_default();
         seen.messages.insert(key_of(proof));
         seen.remove_while(|len, _| len > PER_SIGNER_MAX);
+    }
+
+    /// Appends MessagePack numbers: for each signer its ID, its start, the number of its messages, and their keys.
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        let mut writer = Writer::new(out, Dialect::Gossip);
+        for (signer, Seen { messages, start }) in &self.signers {
+            let keys = messages.iter().flat_map(|(time, signature)| [*time, *signature]);
+            for number in [*signer, *start, messages.len() as u64].into_iter().chain(keys) {
+                writer.uint(number);
+            }
+        }
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let mut replays = Self::default();
+        while !reader.rest().is_empty() {
+            let seen = replays.signers.entry(reader.uint()?).or_default();
+            seen.start = reader.uint()?;
+            for _ in 0..reader.uint::<u64>()? {
+                seen.messages.insert((reader.uint()?, reader.uint()?));
+            }
+        }
+        Ok(replays)
     }
 }
 

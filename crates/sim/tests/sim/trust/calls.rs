@@ -60,7 +60,27 @@ fn call_is_not_delivered_again_after_a_restart() {
 
         inject(sim, 1, &call.message);
         assert_eq!(effects_at(sim, 1, SECOND), NOTHING);
-        assert_eq!(node(sim, 1).stats().trust_refused, 1);
+        assert_eq!(node(sim, 1).stats().trust_refused, u64::from(!is_in_place));
+    }
+}
+
+#[test]
+fn restart_in_place_refuses_only_repetitions_of_a_caller_with_another_clock() {
+    for lead in [-100, 100] {
+        let sim = &mut cluster(2);
+        sim.run(100 * SECOND);
+        sim.step_clock(0, lead * 1_000_000_000);
+        let first = call(sim);
+        sim.suspend(1);
+        restart(sim, 1, 0);
+        await_agreement(sim);
+
+        inject(sim, 1, &first.message);
+        assert_eq!(effects_at(sim, 1, SECOND), NOTHING, "{lead}");
+
+        let second = call(sim);
+        reply(sim, &second);
+        assert_eq!(outcome(sim, second.id), Outcome::Response(b"true".into()));
     }
 }
 

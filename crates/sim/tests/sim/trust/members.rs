@@ -3,7 +3,7 @@
 use serfdom_proto::serf::Event;
 use serfdom_sim::{Attack, Base, Claim, Number, Sim};
 
-use crate::trust::{SECOND, cluster, effects_at, node};
+use crate::trust::{MS, SECOND, cluster, date, effects_at, forgery, inject_from, node, signer};
 
 /// Sends all nodes a claim about node 1, which beats the one that node 0 has.
 fn forge(sim: &mut Sim, claim: Claim) {
@@ -56,4 +56,22 @@ fn true_failure_is_reported_also_after_a_forged_one() {
 
     sim.power_off(1);
     assert_eq!(effects_at(sim, 0, 40 * SECOND), ["member-failed n0001"]);
+}
+
+#[test]
+fn bad_signatures_with_the_address_of_a_member_do_not_silence_its_replies() {
+    let sim = &mut cluster(4);
+    let forger = signer(9).posing_as(signer(1).id);
+
+    for round in 0..30 {
+        for number in 20 * round..20 * (round + 1) {
+            let message = forger.sign_event(date(sim), b"n0001", &forgery::event(number, "ready", b""));
+            inject_from(sim, 0, sim.addr(1), &message);
+        }
+        if round == 0 {
+            forge(sim, Claim::Left);
+            forge(sim, Claim::Elsewhere);
+        }
+        assert_eq!(effects_at(sim, 0, 100 * MS), [""; 0]);
+    }
 }

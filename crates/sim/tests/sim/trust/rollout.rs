@@ -2,12 +2,13 @@
 
 use serfdom_proto::serf::state::Write;
 use serfdom_proto::serf::trust::TrustError;
-use serfdom_proto::serf::{Command, Config};
-use serfdom_sim::{NodeIndex, Sim};
+use serfdom_proto::serf::{Command, Config, Outcome};
+use serfdom_sim::{NodeIndex, Sim, Stall};
 
 use crate::trust::{
     FULL_STATES, MS, SECOND, SIX_MINUTES, add_record, admin, await_agreement, begin_write, credential_of,
-    date, effects, effects_at, fire, formed, invited, node, plain, value, value_count, web,
+    date, effects, effects_at, fire, formed, invited, node, outcome, plain, restart, value, value_count, web,
+    write,
 };
 
 const NODES: usize = 10;
@@ -133,4 +134,44 @@ fn audit_mode_accepts_and_counts_until_a_collection_signs_the_values() {
     add_record(sim, 0, admin().raise_floor(date(sim)));
     assert_eq!(node(sim, 0).trust_status().unwrap().invalid_values, 0);
     assert_eq!(value(sim, 0, "config/x"), Some("1"));
+}
+
+#[test]
+fn unverified_member_holds_no_copy() {
+    let sim = &mut formed(1, 2, invited);
+    sim.add(plain(2)).unwrap();
+    sim.join(2, 0);
+    sim.run(5 * SECOND);
+
+    sim.stall(1, Stall::Frozen);
+    let id = begin_write(sim, 0, Write::put("config/x", "1").with_copies(2).with_timeout(SECOND));
+    assert_ne!(outcome(sim, id), Outcome::Ok);
+}
+
+#[test]
+fn refused_event_counts_once_although_full_states_repeat_it() {
+    let sim = &mut formed(1, 2, |at| Config { trust_audit: at == 1, ..invited(at) });
+    fire(sim, 1, "deploy", "x");
+    sim.run(10 * SECOND);
+    let refused = node(sim, 0).stats().trust_refused;
+    assert!(refused > 0);
+
+    sim.run(FULL_STATES);
+    assert_eq!(node(sim, 0).stats().trust_refused, refused);
+}
+
+#[test]
+fn collection_adds_no_version_and_shows_in_the_status() {
+    let sim = &mut formed(1, 2, invited);
+    write(sim, 0, Write::put("config/x", "1"));
+    let floor = date(sim);
+    add_record(sim, 0, admin().raise_floor(floor));
+    await_agreement(sim);
+
+    for at in 0..2 {
+        restart(sim, at, 1 - at);
+        await_agreement(sim);
+        assert_eq!(node(sim, at).value_versions("config/x").count(), 1);
+        assert_eq!(node(sim, at).values_status().forgotten_until, Some(floor));
+    }
 }

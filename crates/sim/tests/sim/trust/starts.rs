@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use serfdom_proto::serf::ConfigError;
 use serfdom_proto::serf::state::Write;
 use serfdom_proto::serf::trust::{AdminKey, Credential, TrustError};
+use serfdom_proto::serf::{Config, ConfigError, Readiness};
 use serfdom_sim::{ModelSignatures, NodeIndex, Sim};
 
 use crate::trust::{
-    SECOND, add_record, admin, await_agreement, begin_write, cluster, credential_of, effects_at, fire, node,
-    plain, restart, signer, value, write,
+    SECOND, add_newcomer, add_record, admin, await_agreement, begin_write, cluster, credential_of,
+    effects_at, fire, node, plain, restart, signer, value, write,
 };
 
 #[track_caller]
@@ -105,4 +105,28 @@ fn cluster_works_after_a_year_with_a_reinstalled_node() {
     seen.sort();
     assert_eq!(seen, ["event ready new", "value status/3"]);
     assert!(sim.nodes().all(|node| node.stats().trust_refused == 0));
+}
+
+#[test]
+fn newcomer_has_no_members_until_it_can_verify_them() {
+    let sim = &mut cluster(3);
+    let at = add_newcomer(sim);
+
+    while node(sim, at).readiness(sim.now()) < Readiness::HasMembers {
+        assert!(sim.step(sim.now() + 10 * SECOND));
+    }
+    assert!((0..3).all(|peer| node(sim, at).verify_member(sim.name(peer).as_bytes()).unwrap().is_ok()));
+}
+
+#[test]
+fn member_of_another_admin_key_does_not_keep_a_node_from_catching_up() {
+    let sim = &mut cluster(1);
+    let credential = Some(credential_of(&AdminKey::new(&ModelSignatures, &[99; 32]), 1));
+    sim.add(Config { credential, ..plain(1) }).unwrap();
+    sim.join(1, 0);
+    sim.run(SECOND);
+
+    restart(sim, 0, 1);
+    assert!(sim.until(10 * SECOND, SECOND, |sim| node(sim, 0).values_status().is_confirmed));
+    write(sim, 0, Write::put("config/x", "1"));
 }

@@ -170,7 +170,7 @@ impl Replica {
 
         let entry = entry.to_entry(table);
         match self.merge(cx, table, message, &entry) {
-            Merged::New => news::spread(cx, message.set, &entry, None),
+            Merged::New => self.spread_stored(cx, message.set, &entry.key, None),
             Merged::UnknownOwner => self.want(cx, table, message, entry.key.as_bytes(), entry.stamp),
             _ => {}
         }
@@ -194,7 +194,7 @@ impl Replica {
         };
 
         if self.merge(cx, table, message, &entry) == Merged::New {
-            news::spread(cx, set, &entry, Some(&previous));
+            self.spread_stored(cx, set, &entry.key, Some(&previous));
         }
     }
 
@@ -485,13 +485,23 @@ impl Replica {
 
         let mut has_news = false;
         for entry in page.entries.iter().take(count).map(|entry| entry.to_entry(table)) {
-            let is_new = self.merge(cx, table, message, &entry) == Merged::New;
+            let merged = self.merge(cx, table, message, &entry);
+            if merged == Merged::Foreign && !is_fetched {
+                self.record_foreign_admin(table, message.header.from);
+            }
+            // The repair would count as complete without this entry.
+            if merged == Merged::Unchecked && !is_fetched {
+                self.repairs[set as usize].abort(cx);
+                return Ok(());
+            }
+
+            let is_new = merged == Merged::New;
             has_news |= is_new;
             // A repair finds old entries, which most peers have.
             if !is_fetched {
                 self.repairs[set as usize].record_key(entry.key.as_bytes());
             } else if is_new {
-                news::spread(cx, message.set, &entry, None);
+                self.spread_stored(cx, message.set, &entry.key, None);
             }
         }
 
@@ -526,7 +536,7 @@ impl Replica {
         let message = &Message { set: Set::Values, ..*message };
         let entry = entry.to_entry(table);
         match self.merge(cx, table, message, &entry) {
-            Merged::New => news::spread(cx, message.set, &entry, None),
+            Merged::New => self.spread_stored(cx, message.set, &entry.key, None),
             Merged::Known => {}
             _ => return,
         }

@@ -1,5 +1,6 @@
 //! The records of a node with a credential, and what they mean for its other sets.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -21,11 +22,14 @@ use crate::serf::trust::{self, Right, TrustError, VerifiedMember};
 use crate::serf::verifier::{check_record, has_own_records};
 use crate::swim::{Name, Peer};
 
-/// What has changed since the other parts were last informed.
+/// What the replica of a node with a credential keeps beside the records.
 #[derive(Debug, Default)]
-pub(super) struct RecordNews {
+pub(super) struct TrustState {
+    /// Whether a record has arrived since the other parts were last informed.
     has_new_record: bool,
     was_caught_up: bool,
+    /// The live members whose repairs have had the records of another admin key.
+    pub(super) foreign: BTreeSet<Name>,
 }
 
 impl Replica {
@@ -73,25 +77,31 @@ impl Replica {
 
     pub(super) fn add_own_record(&mut self, cx: &mut Context, record: Entry) {
         if self.add_record(cx, record.clone()) {
-            self.record_news.has_new_record = true;
+            self.trust.has_new_record = true;
             news::spread(cx, Set::Records, &record, None);
         }
     }
 
     /// Handles the record of a peer that is in effect now.
     pub(super) fn record_added(&mut self, cx: &Context) {
-        self.record_news.has_new_record = true;
+        self.trust.has_new_record = true;
         self.writer.mark_records(cx.now());
     }
 
     /// Returns true once after new records.
     pub(crate) fn take_record_news(&mut self) -> bool {
-        mem::take(&mut self.record_news.has_new_record)
+        mem::take(&mut self.trust.has_new_record)
     }
 
-    /// The members whose verification may have changed since the last call.
-    pub(crate) fn take_changed_owners(&mut self) -> Vec<Name> {
-        self.sets.take_changed_owners()
+    /// The members whose verification may have changed since the last call. Only verified ones hold copies.
+    pub(crate) fn take_changed_owners(&mut self, cx: &Context, table: &Table) -> Vec<Name> {
+        let names = self.sets.take_changed_owners();
+        for name in &names {
+            let is_unverified =
+                table.get(name.as_bytes()).is_some_and(|record| self.verify_member(cx, record).is_err());
+            self.kinship.set_unverified(name, is_unverified);
+        }
+        names
     }
 
     /// Checks a write against the role of this node.
@@ -139,8 +149,7 @@ impl Replica {
     /// Drops the invalid values whose time has come. A node that has just caught up has received all replacements.
     pub(super) fn drop_invalid_values(&mut self, cx: &mut Context) {
         let is_caught_up = self.catch_up.is_caught_up(Set::Values);
-        let has_just_caught_up =
-            is_caught_up && !mem::replace(&mut self.record_news.was_caught_up, is_caught_up);
+        let has_just_caught_up = is_caught_up && !mem::replace(&mut self.trust.was_caught_up, is_caught_up);
 
         let keys = self.sets.take_invalid((!has_just_caught_up).then(|| cx.now()));
         if !keys.is_empty() {
@@ -181,6 +190,10 @@ impl Replica {
         }
     }
 
+    pub(super) fn record_foreign_admin(&mut self, table: &Table, member: &[u8]) {
+        self.trust.foreign.extend(table.get(member).map(|record| record.name().clone()));
+    }
+
     /// Begins a repair of the records if they differ. Returns whether this node compares the other sets with the peer.
     pub(super) fn compare_records(
         &mut self,
@@ -197,7 +210,12 @@ impl Replica {
         let source = Source { peer: peer.clone(), is_behind: true, size: Some(0), new_floor: 0 };
         if has_records {
             self.compare(cx, Set::Records, digests.records, source.clone());
-        } else if cx.enforces_roles() {
+        }
+        if digests.records == self.digest(Set::Records) {
+            self.trust.foreign.remove(peer.name());
+        }
+
+        if cx.enforces_roles() && (!has_records || self.trust.foreign.contains(peer.name())) {
             // This node would refuse the entries of the peer, so it has all that it can get there.
             for set in Set::ALL {
                 self.catch_up.record_source(set, &source);

@@ -398,19 +398,24 @@ impl Replica {
 
         let lineage = self.kinship.lineage();
         let usage = self.sets.store(Set::Values).usage();
+        let verifier = cx.verifier.as_ref();
+        let of_admin =
+            verifier.filter(|it| it.is_enforcing()).map(|verifier| verifier.credential().cluster());
+        let floor = verifier.map_or(0, |verifier| verifier.records.floor).max(lineage.floor);
+
         Status {
             is_confirmed,
             is_readable: self.check_caught_up(cx, table, cluster, Set::Values).is_ok(),
             awaited: failed.chain(unlisted).take(if is_confirmed { 0 } else { NAMES_MAX }).collect(),
             lag: self.lag(cx.now()),
-            cluster: lineage.is_settled.then_some(lineage.cluster),
+            cluster: of_admin.or_else(|| lineage.is_settled.then_some(lineage.cluster)),
             foreign: self.live_foreign(table).cloned().collect(),
             is_apart: self.kinship.is_apart() && self.live_foreign(table).next().is_some(),
             keys: usage.keys,
             bytes: usage.bytes,
             deletions: usage.deletions,
             deletion_bytes: usage.deletion_bytes,
-            forgotten_until: (lineage.floor > 0).then_some(lineage.floor),
+            forgotten_until: (floor > 0).then_some(floor),
             obstacle: self.obstacle(cx, table, cluster),
             wrong_clocks: self
                 .clocks

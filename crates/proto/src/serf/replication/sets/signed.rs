@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use core::{iter, mem};
 
-use super::Sets;
+use super::{Merged, Sets};
 use crate::serf::context::Context;
 use crate::serf::event::Event;
 use crate::serf::mark;
@@ -65,20 +65,35 @@ fn authorize_value(records: &Records, entry: &Entry) -> Result<(), TrustError> {
     records.authorize_value(entry.proof.as_ref(), entry.key.as_bytes(), entry.author())
 }
 
+fn refusal_for(error: &TrustError) -> Merged {
+    match error {
+        TrustError::Flood => Merged::Unchecked,
+        TrustError::OtherCluster => Merged::Foreign,
+        _ => Merged::Refused,
+    }
+}
+
 impl Sets {
-    /// Checks the proof of a peer's entry, and returns whether to store it. The audit mode stores one with a bad proof as
-    /// unsigned.
-    pub(super) fn admit(&self, cx: &mut Context, source: &Host, set: Set, entry: &mut Entry) -> bool {
+    /// Checks the proof of a peer's entry. The audit mode stores one with a bad proof as unsigned.
+    pub(super) fn admit(
+        &self,
+        cx: &mut Context,
+        source: &Host,
+        set: Set,
+        entry: &mut Entry,
+    ) -> Result<(), Merged> {
         let now = cx.now();
-        let Some(verifier) = &mut cx.verifier else { return true };
+        let Some(verifier) = &mut cx.verifier else { return Ok(()) };
 
         if set == Set::Records {
             let result =
                 verifier.spend_budget(now, source, |verifier| check_record(verifier.credential(), entry));
-            return result.inspect_err(|error| cx.record_refusal("record", &[], error)).is_ok();
+            return result
+                .inspect_err(|error| cx.record_refusal("record", &[], error))
+                .map_err(|error| refusal_for(&error));
         }
         if set == Set::Values && entry.stamp <= verifier.records.floor {
-            return false;
+            return Err(Merged::Refused);
         }
 
         let (subject, author, authorized) = match owner_of(set, entry.key.as_bytes()) {
@@ -87,19 +102,23 @@ impl Sets {
         };
         let authenticated = match &entry.proof {
             _ if authorized.is_err() && verifier.is_enforcing() => authorized.clone(),
-            Some(proof) => verifier.authenticate(now, source, proof, entry.statement(set as u8)),
+            Some(proof) => verifier.authenticate(now, Some(source), proof, entry.statement(set as u8)),
             None => Err(TrustError::Unsigned),
         };
 
         let Some(error) = authenticated.as_ref().err().or_else(|| authorized.as_ref().err()) else {
-            return true;
+            return Ok(());
         };
         cx.record_refusal(subject, author, error);
+        if cx.enforces_roles() {
+            return Err(refusal_for(error));
+        }
+
         if authenticated.is_err() {
             entry.proof = None;
         }
-        !cx.enforces_roles()
-            && self.rival(set, entry.key.as_bytes()).is_none_or(|rival| entry.supersedes(rival))
+        let is_new = self.rival(set, entry.key.as_bytes()).is_none_or(|rival| entry.supersedes(rival));
+        if is_new { Ok(()) } else { Err(Merged::Known) }
     }
 
     /// Stores a record that is verified and new. It hides or shows the entries whose validity it changes.

@@ -113,7 +113,7 @@ fn rewrite_keeps_the_history_and_the_lineage() {
     let mut addition = values([value("a", 10, b"1"), deletion("a", 11), value("a", 12, b"2")]);
     addition.lineage = Some(Lineage::default());
     let expected = sum(&[additions(), vec![addition.clone()]].concat());
-    let world = World::with(PATH, FORMAT_2);
+    let world = World::with(PATH, FORMAT_3);
     let mut file = open(&world);
 
     file.add(addition).unwrap();
@@ -238,9 +238,9 @@ fn foreign_file_is_reported() {
 
 #[test]
 fn newer_format_is_reported() {
-    let bytes = [&header(3)[..], b"anything"].concat();
+    let bytes = [&header(4)[..], b"anything"].concat();
 
-    assert!(matches!(rejection(&bytes), ReadError::NewerFormat(3)));
+    assert!(matches!(rejection(&bytes), ReadError::NewerFormat(4)));
 }
 
 #[test]
