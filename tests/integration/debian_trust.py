@@ -15,8 +15,7 @@ KEYRING = "cat /var/lib/serf/keyring"
 
 
 def join(node: Container, invitation: str) -> None:
-    # The package binds the agent to 127.0.0.1, and an invitation has no `bind`.
-    node.write("invitation.json", json.loads(invitation) | {"bind": "0.0.0.0"})
+    node.write("invitation.json", json.loads(invitation))
     for command in JOIN:
         node.run(command)
 
@@ -28,10 +27,10 @@ def main() -> None:
         for node in nodes.values():
             node.run("apt install -y ./serfdom.deb")
 
-        join(admin, admin.run("serf trust init -new ops-1 2>/dev/null"))
+        join(admin, admin.run("serf trust init -new ops-1 -bind=0.0.0.0 2>/dev/null"))
         admin.run("serf trust role web -value='status/*'")
         for name in "web-1", "web-2":
-            join(nodes[name], admin.run(f"serf invite {name} -role=web 2>/dev/null"))
+            join(nodes[name], admin.run(f"serf invite {name} -role=web -bind=0.0.0.0 2>/dev/null"))
         for node in nodes.values():
             node.expect(ALIVE, "ops-1 web-1 web-2")
         admin.expect("serf doctor >/dev/null")

@@ -12,6 +12,7 @@ use serfdom::trust::TrustError;
 use crate::api::listen_error::ListenError;
 use crate::config::Diagnostic;
 use crate::core::local::error::TagsError;
+use crate::core::trust::INVITE_ANEW;
 use crate::support::hints::for_bind;
 use crate::support::text::os_error;
 use crate::tasks::mdns::DiscoveryError;
@@ -141,9 +142,7 @@ fn node_remedy(error: &serfdom::StartError) -> Option<String> {
             }
             _ => "set another file with -snapshot",
         },
-        serfdom::StartError::Config(ConfigError::Trust(TrustError::Revoked(_))) => {
-            "get a new invitation with `serf invite`, and start with an empty data directory"
-        }
+        serfdom::StartError::Config(ConfigError::Trust(TrustError::Revoked(_))) => INVITE_ANEW,
         serfdom::StartError::Advertise(_) => {
             "set an address that other members can reach with -advertise or 'advertise'"
         }

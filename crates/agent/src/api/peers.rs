@@ -36,6 +36,8 @@ enum PeerCall {
     TestAvailability,
     /// A hash of the roles and invitations that this agent has.
     RecordsDigest,
+    /// The number of values that this agent keeps only because of `trust_audit`.
+    UnsignedValues,
 }
 
 /// Why a call is rejected. The text is the message for the caller.
@@ -69,6 +71,7 @@ impl PeerCall {
             name::QUERIES_TEST => Self::TestAvailability,
 
             name::TRUST_DIGEST => Self::RecordsDigest,
+            name::TRUST_UNSIGNED => Self::UnsignedValues,
             _ => return Err(InvalidCall::Unknown(name.to_owned())),
         })
     }
@@ -76,7 +79,7 @@ impl PeerCall {
     /// Checks the role of the sender. The match has no default, so a new call must be added.
     fn authorize(&self, core: &Core, request: &Request) -> Result<(), TrustError> {
         match self {
-            Self::CheckKeys(_) | Self::BeginRotation(_) | Self::ApplyOrder(_) => {
+            Self::CheckKeys(_) | Self::BeginRotation(_) | Self::ApplyOrder(_) | Self::UnsignedValues => {
                 core.authorize_call(request, None)
             }
             Self::Restart(_) | Self::Drain(_) => core.authorize_call(request, Some(Right::Maintain)),
@@ -135,7 +138,8 @@ async fn execute(core: &Core, request: &Request) -> Result<Vec<u8>, PeerCallFail
         PeerCall::QueryProgress(id) => {
             encode(&core.query_results().progress(&request.from, id, PROGRESS_WAIT).await)
         }
-        PeerCall::RecordsDigest => encode(&core.records_digest()),
+        PeerCall::UnsignedValues => encode(&core.unsigned_values()),
+        PeerCall::RecordsDigest => encode(&core.node().trust().records_digest()),
         PeerCall::TestAvailability => {
             let tested = timeout_at(request.deadline.into(), core.availability().test()).await;
             encode(&tested.map_err(|_| PeerCallFailure::SlowChecks)?.with_run_id(core.run_id()))

@@ -3,10 +3,12 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use serfdom::trust::TrustError;
 use serfdom::{DataDirError, Serf};
 
 use super::local::error::ReadError;
 use super::local::service_files::check_services;
+use super::trust::INVITE_ANEW;
 use crate::config::{Kind, Loaded};
 
 const KEY: &str = "data_dir";
@@ -39,7 +41,8 @@ pub fn check_data_dir(loaded: &mut Loaded) {
     }
 
     if let Err(error) = serfdom::check_stored_trust(&loaded.config.node) {
-        loaded.report(Kind::Start, KEY, error, "");
+        let is_revoked = matches!(error, TrustError::Revoked(_));
+        loaded.report(Kind::Start, KEY, error, if is_revoked { INVITE_ANEW } else { "" });
     }
 
     match check_services(&directory) {

@@ -217,9 +217,13 @@ impl Core {
 
     // Members
 
-    /// All members, sorted by name. The list is shared until it changes.
+    /// All members, sorted by name. The list is shared until it changes, unless the node enforces roles.
     pub(crate) fn members(&self) -> Arc<[Member]> {
-        self.serf.members()
+        let members = self.serf.members();
+        if !self.serf.trust().is_enforcing() {
+            return members;
+        }
+        members.iter().map(|member| trust::with_signed_tags(&self.serf, member)).collect()
     }
 
     /// The members that pass the filter, each with its condition, sorted by name.
@@ -227,6 +231,7 @@ impl Core {
         let mut listed = self.serf.conditions();
         for (member, condition) in &mut listed {
             self.history.backdate(member, condition);
+            *member = trust::with_signed_tags(&self.serf, member);
         }
 
         let (members, conditions): (Vec<_>, Vec<_>) = listed.into_iter().unzip();

@@ -1,11 +1,14 @@
 //! Invitations and roles: what the commands read, the records that they add, and the rights of this node and its peers.
 
 use std::collections::BTreeMap;
+use std::iter;
 use std::time::Duration;
 
 use base64ct::{Base64, Encoding};
-use serfdom::proto::serf::Readiness;
+use futures_util::{StreamExt, stream};
 use serfdom::proto::serf::trust::Record;
+use serfdom::proto::serf::{PROTOCOL_VERSION_MAX, Readiness};
+use serfdom::proto::wire::tags::encode_pairs;
 use serfdom::trust::{Right, Role, TrustError};
 use serfdom::{Error, Failure, Member, Name, Request, Serf, Status};
 use serfdom_client::remote::trust::{self as document, Access, Added};
@@ -16,6 +19,9 @@ use super::Core;
 use super::peers;
 use super::values::error::ValueError;
 use crate::support::text::lossy;
+
+pub(crate) const INVITE_ANEW: &str =
+    "get a new invitation with `serf invite`, and start with an empty data directory";
 
 /// The number of join addresses in an invitation.
 const SEEDS_MAX: usize = 5;
@@ -28,6 +34,9 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 const CONFIRMATION_PAUSE: Duration = Duration::from_millis(20);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Most calls that run at a time.
+const CALLS_MAX: usize = 64;
+
 impl Core {
     /// `None` if the agent has no identity. The result has the members and the records of a node that has caught up.
     pub(crate) async fn trust_status(&self) -> Option<document::Status> {
@@ -37,7 +46,7 @@ impl Core {
 
         let mut verified = BTreeMap::<u64, Vec<document::Member>>::new();
         let mut unverified = Vec::new();
-        for member in self.members().iter() {
+        for member in self.serf.members().iter() {
             let listed = |reason| document::Member {
                 name: lossy(member.name.as_bytes()),
                 status: member.status.to_string(),
@@ -101,24 +110,54 @@ impl Core {
         log::info!(target: "agent", "added a record of the admin key: record={key} signed_values={count}");
 
         keys.truncate(NAMED_KEYS_MAX);
-        Ok(Added { count, keys, unconfirmed: self.await_peer().await.err() })
+        Ok(Added { count, keys, unconfirmed: self.await_peer(count > 0).await.err() })
     }
 
-    /// Waits until a verified peer has the records and the values of this node, if one is alive.
-    async fn await_peer(&self) -> Result<(), String> {
+    /// The other verified agents with this status.
+    fn verified_agents(&self, status: Status) -> Vec<Name> {
         let members = self.serf.trust().members().into_iter().map(|verified| verified.member);
-        let is_peer = |member: &Member| member.status == Status::Alive && member.name != *self.name();
-        let peers: Vec<Name> =
-            members.filter(|it| is_peer(it) && it.accepts_calls()).map(|it| it.name).collect();
+        let agents =
+            members.filter(|it| it.status == status && it.name != *self.name() && it.accepts_calls());
+        agents.map(|member| member.name).collect()
+    }
+
+    /// The number of values that this node keeps only because of `trust_audit`.
+    pub(crate) fn unsigned_values(&self) -> usize {
+        self.serf.trust().status().filter(|status| status.is_audit).map_or(0, |status| status.invalid_values)
+    }
+
+    /// The live members that have such values, or do not answer. A node that enforces roles lacks those values, so its
+    /// collection would not sign them.
+    pub(crate) async fn members_with_unsigned_values(&self) -> Vec<document::Member> {
+        let ask = |peer: Name| async move {
+            let count =
+                peers::call::<usize>(&self.serf, &peer, name::TRUST_UNSIGNED, &(), CONFIRMATION_TIMEOUT)
+                    .await;
+            let member = document::Member {
+                name: lossy(peer.as_bytes()),
+                status: Status::Alive.to_string(),
+                reason: None,
+            };
+            (!matches!(count, Ok(0))).then_some(member)
+        };
+
+        let calls = Vec::from_iter(self.verified_agents(Status::Alive).into_iter().map(ask));
+        let results: Vec<_> = stream::iter(calls).buffered(CALLS_MAX).collect().await;
+        results.into_iter().flatten().collect()
+    }
+
+    /// Waits until a verified peer has the records of this node and any new values, unless the node has no such peer.
+    async fn await_peer(&self, has_new_values: bool) -> Result<(), String> {
+        let peers = self.verified_agents(Status::Alive);
         if peers.is_empty() {
-            return Ok(());
+            let is_alone = self.verified_agents(Status::Failed).is_empty();
+            return if is_alone { Ok(()) } else { Err("all other verified members have failed".to_owned()) };
         }
 
         let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
         for peer in peers.iter().cycle() {
-            let theirs =
-                peers::call::<Option<u64>>(&self.serf, peer, name::TRUST_DIGEST, &(), CALL_TIMEOUT).await;
-            if theirs.is_ok_and(|theirs| theirs == self.records_digest()) {
+            let theirs = peers::call::<u64>(&self.serf, peer, name::TRUST_DIGEST, &(), CALL_TIMEOUT).await;
+            if theirs.is_ok_and(|theirs| theirs == self.serf.trust().records_digest()) {
                 break;
             }
             if Instant::now() >= deadline {
@@ -126,11 +165,11 @@ impl Core {
             }
             sleep(CONFIRMATION_PAUSE).await;
         }
-        self.values.flush(2).await.map_err(|error| error.to_string())
-    }
 
-    pub(crate) fn records_digest(&self) -> Option<u64> {
-        self.serf.trust().status().map(|status| status.digest)
+        if has_new_values {
+            self.values.flush(2).await.map_err(|error| error.to_string())?;
+        }
+        Ok(())
     }
 
     /// Checks that the sender of a call has the role `admin`, or else `right` for the name of this node.
@@ -164,7 +203,13 @@ pub(crate) fn admitted(serf: &Serf, member: Member) -> Option<Member> {
     Some(Member { status: member.status, ..verified.member })
 }
 
-pub(crate) fn why_unverified(error: &TrustError) -> String {
+/// A member as clients see it. They select by tags, so one that is not admitted has none.
+pub(super) fn with_signed_tags(serf: &Serf, member: &Member) -> Member {
+    let untagged = || encode_pairs::<&str>(PROTOCOL_VERSION_MAX, iter::empty()).into();
+    admitted(serf, member.clone()).unwrap_or_else(|| Member { meta: untagged(), ..member.clone() })
+}
+
+fn why_unverified(error: &TrustError) -> String {
     match error {
         TrustError::Unsigned => "it has no valid invitation".to_owned(),
         _ => error.to_string(),

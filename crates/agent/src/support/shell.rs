@@ -35,7 +35,7 @@ fn spawn_command(
     let pipe = ChildStdout::from_std(OwnedPipe::from(read_end).into())?;
 
     // The output of a script can reach the log and other members.
-    command.env_remove("SERF_ENCRYPT_KEY");
+    command.env_remove("SERF_ENCRYPT_KEY").env_remove("SERF_IDENTITY");
     command.stdout(write_end.try_clone()?).stderr(write_end);
     setup(&mut command);
 

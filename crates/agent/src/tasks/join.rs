@@ -60,6 +60,7 @@ fn log_progress(serf: &Serf, replay: bool, progress: JoinProgress<'_>) {
             let error = with_hints(error.clone());
             log_error(&error);
             log::warn!(target: "agent", "Join failed: {}, retrying in {}", on_one_line(&error), GoDuration::from(wait));
+            warn_of_invitation(serf, &error);
         }
         JoinProgress::GaveUp(error) => {
             log_error(&with_hints(error.clone()));
@@ -72,6 +73,17 @@ fn log_progress(serf: &Serf, replay: bool, progress: JoinProgress<'_>) {
         JoinProgress::SeedFailed(error) => {
             log::debug!(target: "agent", "error joining: {}", on_one_line(error))
         }
+    }
+}
+
+/// The error of a wrong key does not mention invitations, which are its usual cause.
+fn warn_of_invitation(serf: &Serf, error: &serfdom::Error) {
+    if error.to_string().contains("could decrypt") && serf.trust().status().is_some() {
+        log::warn!(
+            target: "agent",
+            "the invitation is revoked, is for another cluster, or has a key that the cluster has replaced: compare \
+             `serf trust list` and `serf keys -list` on a member"
+        );
     }
 }
 

@@ -22,6 +22,9 @@ pub(super) const ADMIN_KEY: Flag = Flag::text("admin-key", "PATH")
 pub(super) const JOIN: Flag = Flag::list("join", "ADDRESS")
     .help("Let the invited machine join this address. Default: those of some live members.");
 
+pub(super) const BIND: Flag = Flag::text("bind", "ADDRESS")
+    .help("Let the invited agent listen on this address, such as 0.0.0.0. The Debian package listens only on loopback.");
+
 /// The number of members that a message names.
 const NAMED_MAX: usize = 10;
 
@@ -143,6 +146,9 @@ pub(super) fn invitation_file(flags: &Flags, credential: &Credential, access: Ac
     let names = &credential.invitation().names;
     if !names.ends_with('*') {
         file["node_name"] = names.as_str().into();
+    }
+    if let Some(bind) = flags.given_text("bind") {
+        file["bind"] = bind.into();
     }
     if !access.key.is_empty() {
         file["encrypt_key"] = access.key.into();

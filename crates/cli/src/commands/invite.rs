@@ -5,7 +5,7 @@ use serfdom::trust::create_credential;
 use serfdom_client::remote::trust::{Access, Status};
 use serfdom_client::remote::wire::name;
 
-use super::admin::{ADMIN_KEY, Admin, JOIN, call, invitation_file, require_confirmation};
+use super::admin::{ADMIN_KEY, Admin, BIND, JOIN, call, invitation_file, require_confirmation};
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
@@ -14,7 +14,7 @@ pub(crate) const COMMAND: Command = Command {
     usage: "NAME -role=ROLE [options] > FILE",
     about: "Print an invitation: a configuration file with the name, the encryption key, the join addresses and the \
         identity of a member. On the new machine, run `serf agent -config-file=FILE -data-dir=DIR`. The file is a \
-        secret. It never expires, and a reinstalled machine uses it again.\n\
+        secret. It never expires, and a reinstalled machine uses it again, with the current encryption key.\n\
         A NAME that ends with * invites a group: any number of machines whose host names begin with it. A group is \
         revoked as a whole. The agent needs the role admin. `serf trust` creates the admin key and the roles.",
     has_trailing_flags: true,
@@ -22,6 +22,7 @@ pub(crate) const COMMAND: Command = Command {
     flags: &[
         Flag::text("role", "ROLE").help("Give the machine this role: admin, or one from `serf trust role`."),
         JOIN,
+        BIND,
         ADMIN_KEY,
     ],
     failure: "The role does not exist, the name belongs to another role, or the agent has rejected the invitation.",

@@ -2,7 +2,7 @@
 
 use serfdom::proto::serf::trust::covers_name;
 use serfdom_client::remote::keys::{Options, Progress};
-use serfdom_client::remote::trust::{Added, Invitation, Status};
+use serfdom_client::remote::trust::{Added, Invitation, Member as Listed, Status};
 
 use super::admin::{ADMIN_KEY, Admin, print_signed, require_confirmation, require_force, required_status};
 use super::keys::rotate;
@@ -56,14 +56,19 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let mut result = require_confirmation(&added);
     let mut is_rotated = false;
     if !flags.is_on("keep-key") {
-        match replace_key(&admin, out).await {
+        match replace_key(&admin, flags, invitation, &target, out).await {
             Ok(status) => (is_rotated, stale) = (true, stale_invitations(&status)),
-            Err(reason) => result = Err(can_still_read(&reason, id)),
+            Err(reason) => {
+                result = Err(can_still_read(&reason, invitation.map_or(target.as_str(), handle_of)))
+            }
         }
     }
 
     if !stale.is_empty() {
-        out.line_unless_json(format!("==> These invitations have the old key: {}", stale.join(", ")));
+        out.line_unless_json(format!(
+            "==> Each invitation file has the old key now, and these may still be used: {}",
+            stale.join(", ")
+        ));
         out.line_unless_json(
             "    Before a machine starts with one, set its 'encrypt_key' to the key of `serf keys -list`.",
         );
@@ -97,19 +102,23 @@ fn find<'a>(status: &'a Status, target: &str) -> Result<Option<&'a Invitation>> 
         }
     }
 
-    let is_unverified = status.unverified.iter().any(|member| member.name == target);
-    if is_unverified || status.excluded.contains(target) || status.revoked.iter().any(|id| id == target) {
-        return Ok(None);
-    }
-    match status.invitations.iter().find(|it| covers_name(&it.names, target.as_bytes())) {
-        Some(group) => Err(format!(
+    // An unverified member with the name of a group may hide a thief that is verified under another one.
+    if let Some(group) = status.invitations.iter().find(|it| covers_name(&it.names, target.as_bytes()))
+        && !status.revoked.iter().any(|id| id == target)
+    {
+        return Err(format!(
             "'{target}' belongs to the group '{}', whose members share one secret. Give the others a new invitation, and \
              then run `serf revoke {}`.",
             group.names, group.id
         )
-        .into()),
-        None => Err(format!("No invitation has the name or ID '{target}'. `serf trust list` shows them.").into()),
+        .into());
     }
+
+    let is_unverified = status.unverified.iter().any(|member| member.name == target);
+    if is_unverified || status.excluded.contains(target) || status.revoked.iter().any(|id| id == target) {
+        return Ok(None);
+    }
+    Err(format!("No invitation has the name or ID '{target}'. `serf trust list` shows them.").into())
 }
 
 fn check(flags: &Flags, status: &Status, invitation: Option<&Invitation>, target: &str) -> Result {
@@ -132,17 +141,42 @@ fn check(flags: &Flags, status: &Status, invitation: Option<&Invitation>, target
         require_force(flags, live, "revokes a group with live members")?;
     }
 
-    // An incomplete run has asked for these already.
-    let others =
-        status.unverified.iter().filter(|it| it.name != target && !status.excluded.contains(&it.name));
-    let shut_out = others.filter(|member| member.status != "left" && !flags.is_on("keep-key"));
+    let shut_out = shut_out(status, invitation, target).filter(|_| !flags.is_on("keep-key"));
     require_force(flags, shut_out, "shuts out the members without a valid invitation")
 }
 
+/// The members that a new key would not reach, except for the target and for those of an incomplete run.
+fn shut_out<'a>(
+    status: &'a Status,
+    invitation: Option<&Invitation>,
+    target: &str,
+) -> impl Iterator<Item = &'a Listed> {
+    let is_target = move |name: &str| {
+        name == target || invitation.is_some_and(|it| covers_name(&it.names, name.as_bytes()))
+    };
+    let others = status
+        .unverified
+        .iter()
+        .filter(move |it| !is_target(&it.name) && !status.excluded.contains(&it.name));
+    others.filter(|member| member.status != "left")
+}
+
 /// Sends a new key to the verified members, and removes all others. Returns the status before that.
-async fn replace_key(admin: &Admin, out: &mut Output) -> Result<Status, String> {
+async fn replace_key(
+    admin: &Admin,
+    flags: &Flags,
+    invitation: Option<&Invitation>,
+    target: &str,
+    out: &mut Output,
+) -> Result<Status, String> {
     let text = |failure| if let Failure::Message(text) = failure { text } else { String::new() };
     let status = required_status(&admin.agent).await.map_err(text)?;
+    if let Some(member) = shut_out(&status, invitation, target).next().filter(|_| !flags.is_on("force")) {
+        let name = escape_control(&member.name);
+        return Err(format!(
+            "Error: '{name}' is not verified now. Wait until it is, or shut it out with -force."
+        ));
+    }
 
     let mut options = Options::default();
     options.is_direct = true;
@@ -163,9 +197,18 @@ async fn replace_key(admin: &Admin, out: &mut Output) -> Result<Status, String> 
     Ok(status)
 }
 
-fn can_still_read(reason: &str, id: &str) -> Failure {
-    let id = argument(id, "ID");
-    format!("{reason}\nThe machine has no rights, but can still read all gossip. Remove the cause, and run `serf revoke {id}`.").into()
+/// What a second run recognizes a revoked invitation by. Only the name exempts its member from `-force`.
+fn handle_of(invitation: &Invitation) -> &str {
+    if invitation.members.is_empty() || invitation.names.ends_with('*') {
+        &invitation.id
+    } else {
+        &invitation.names
+    }
+}
+
+fn can_still_read(reason: &str, target: &str) -> Failure {
+    let target = argument(target, "NAME");
+    format!("{reason}\nThe machine has no rights, but can still read all gossip. Remove the cause, and run `serf revoke {target}`.").into()
 }
 
 /// The invitations that a machine may start with later: those of groups, and those without a live member.

@@ -5,9 +5,10 @@ mod list;
 
 use serfdom::proto::serf::trust::{covers_name, covers_prefix};
 use serfdom::trust::{Right, Role};
-use serfdom_client::remote::trust::{Added, Status};
+use serfdom_client::remote::trust::{Added, Member as Listed, Status};
+use serfdom_client::remote::wire::name;
 
-use super::admin::{ADMIN_KEY, Admin, JOIN, print_signed, require_confirmation, require_force};
+use super::admin::{ADMIN_KEY, Admin, BIND, JOIN, call, print_signed, require_confirmation, require_force};
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
@@ -27,6 +28,7 @@ pub(crate) const COMMAND: Command = Command {
     flags: &[
         Flag::switch("new").help("For init: begin a new cluster with a new encryption key. It needs no agent."),
         JOIN,
+        BIND,
         Flag::list("service", "PATTERN").help("Allow announcing the services with this name."),
         Flag::list("tag", "PATTERN").help("Allow the tags that match as KEY=VALUE."),
         Flag::list("value", "PATTERN").help("Allow writing and deleting the values with this key."),
@@ -71,7 +73,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 /// A right that is given to another verb would be lost silently.
 fn check_flags(flags: &Flags, verb: &str) -> Result {
     let of_role = RIGHTS.iter().map(|right| (right.to_string(), "role"));
-    for (flag, owner) in of_role.chain(["new", "join"].map(|flag| (flag.to_owned(), "init"))) {
+    for (flag, owner) in of_role.chain(["new", "join", "bind"].map(|flag| (flag.to_owned(), "init"))) {
         if verb != owner && flags.given(&flag).is_some() {
             return Err(Failure::Usage(format!("-{flag} belongs to `serf trust {owner}`.")));
         }
@@ -130,6 +132,11 @@ async fn collect(flags: &Flags, out: &mut Output) -> Result {
     let members = invitations.iter().flat_map(|invitation| &invitation.members).chain(unverified);
     let failed = members.filter(|member| member.status == "failed");
     require_force(flags, failed, "drops the old writes that only these failed members have")?;
+    if !admin.status.audit {
+        let holders: Vec<Listed> = call(&admin.agent, name::TRUST_UNSIGNED, &()).await?;
+        let harm = "agent lacks the unsigned values of members with 'trust_audit', so run the command there. Here it drops those of";
+        require_force(flags, holders.iter(), harm)?;
+    }
 
     let added = admin.add(&admin.key.raise_floor(*next_floor)).await?;
     let values = counted(added.count as u64, "value");

@@ -364,6 +364,7 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::KEYS_ROTATE, json!({"excluded": [], "assume_keyring_files": false})), NONE),
         (call(name::TRUST_STATUS, json!(null)), NONE),
         (call(name::TRUST_ACCESS, json!(null)), NONE),
+        (call(name::TRUST_UNSIGNED, json!(null)), NONE),
         (call(name::TRUST_ADD, json!("")), NONE),
         (watch("deploy"), &["query"]),
         (watch("reboot"), NONE),

@@ -4,6 +4,7 @@ mod audit;
 mod bad_input;
 mod guards;
 mod invitations;
+mod recovery;
 mod revocation;
 mod roles;
 

@@ -41,6 +41,7 @@ pub mod name {
     pub const TRUST_STATUS: &str = "trust-status";
     pub const TRUST_ACCESS: &str = "trust-access";
     pub const TRUST_ADD: &str = "trust-add";
+    pub const TRUST_UNSIGNED: &str = "trust-unsigned";
     pub const TRUST_DIGEST: &str = "trust-digest";
 
     pub const VALUES_GET: &str = "values-get";

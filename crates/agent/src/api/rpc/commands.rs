@@ -12,7 +12,7 @@ use serfdom_client::message::{
 use serfdom_client::{Pairs, Text, reply, reply_with};
 
 use super::records::{conditions_response, member_record, utf8_pairs};
-use crate::core::catalog::Published;
+use crate::core::catalog::{Incomplete, Published};
 use crate::core::info::Scripts;
 use crate::core::keys::{EncodedKey, KeyCommand, KeyOutcome};
 use crate::core::local::replies::Changed;
@@ -111,6 +111,10 @@ pub(super) fn coordinate(core: &Core, seq: u64, request: &GetCoordinateRequest) 
 pub(super) async fn catalog(core: &Core, seq: u64, with_conditions: bool) -> Vec<u8> {
     let catalog = core.catalog();
     match catalog.require(Readiness::HasMembers).await.map(|()| catalog.published_members()) {
+        // Not even this node is verified. Clients take an empty list for that of HashiCorp's agent.
+        Ok(Published { members, .. }) if members.is_empty() => {
+            reply_with(seq, Incomplete::Members.to_string(), &MembersResponse::default())
+        }
         Ok(Published { members, unreachable }) if with_conditions => {
             reply_with(seq, "", &conditions_response(&members, &unreachable))
         }

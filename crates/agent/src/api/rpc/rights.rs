@@ -135,6 +135,7 @@ fn check_agent_call(access: &Access, call: &AgentCall) -> Result<(), RegistryErr
         | AgentCall::RestartMember(_)
         | AgentCall::TrustStatus
         | AgentCall::ClusterAccess
+        | AgentCall::MembersWithUnsignedValues
         | AgentCall::AddRecord(_)
         | AgentCall::Decide(_) => access.require(Need::RpcAuth)?,
     }

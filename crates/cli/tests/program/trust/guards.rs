@@ -93,3 +93,22 @@ fn shutting_out_an_unverified_member_or_collecting_without_a_failed_one_needs_fo
     assert_ne!(keyring(&legacy), keyring(&ops));
     assert_eq!(ops.status_of("legacy"), None);
 }
+
+#[test]
+fn collecting_without_the_unsigned_values_of_a_peer_needs_force() {
+    let ops = new_cluster(json!({}));
+    let web = web_member(&ops, "web-1", json!({"trust_audit": true}));
+    succeed(&web, "kv put config/x beyond-its-role");
+
+    assert_refused(&ops, "trust collect", "drops those of: web-1.");
+    succeed(&ops, "trust collect -force");
+}
+
+#[test]
+fn unverified_member_with_a_name_of_a_group_does_not_pass_for_the_group() {
+    let ops = new_cluster(json!({}));
+    invite(&ops, "web-*");
+    let _stranger = stranger(&ops, "web-1", json!({}));
+
+    assert_refused(&ops, "revoke web-1", "belongs to the group 'web-*'");
+}

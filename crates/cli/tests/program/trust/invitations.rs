@@ -41,6 +41,15 @@ fn member_starts_from_only_its_invitation_and_a_data_directory() {
     wait_value(&ops, "status/web/1", "back");
 }
 
+#[test]
+fn invitation_has_the_given_addresses() {
+    let ops = new_cluster(json!({}));
+    assert_eq!(parse(&invite(&ops, "web-1")).get("bind"), None);
+
+    let file = parse(&succeed(&ops, "invite web-2 -role=web -bind=127.0.0.2 -join=127.0.0.3:7946"));
+    assert_eq!((&file["bind"], &file["retry_join"]), (&json!("127.0.0.2"), &json!(["127.0.0.3:7946"])));
+}
+
 /// Editors on Windows add a byte order mark and CRLF, and the `>` of PowerShell writes UTF-16.
 #[test]
 fn one_invitation_serves_a_group_also_when_it_is_saved_on_windows() {

@@ -132,11 +132,14 @@ fn answers_omit_a_service_and_a_tag_until_the_role_has_them() {
 
     assert_eq!(listeners.have_service(&ops, "db"), [false; 4]);
     assert_eq!(listeners.have_load_balancer(&ops), [false; 2]);
+    assert!(!succeed(&ops, "members").contains("role=lb"));
+    assert_eq!(succeed(&ops, "members -tag role=lb").trim(), "");
     assert_eq!(get(&listeners.consul, "/v1/catalog/services").json(), json!({"web": []}));
 
     succeed(&ops, &format!("trust role web {WEB} -service=db -tag=role=lb"));
     listeners.wait_service(&ops, "db");
     until("the tag appears", || (listeners.have_load_balancer(&ops) == [true; 2]).then_some(()));
+    assert!(succeed(&ops, "members -tag role=lb").contains("web-1"));
 
     succeed(&ops, &format!("trust role web {WEB} -force"));
     until("the service vanishes", || (listeners.have_service(&ops, "db") == [false; 4]).then_some(()));

@@ -71,6 +71,7 @@ pub(in crate::api::rpc) enum AgentCall {
     Decide(Decision),
     TrustStatus,
     ClusterAccess,
+    MembersWithUnsignedValues,
     /// A record of the admin key, in base64.
     AddRecord(String),
 }
@@ -122,6 +123,7 @@ impl Call {
 
             name::TRUST_STATUS => Self::Agent(AgentCall::TrustStatus),
             name::TRUST_ACCESS => Self::Agent(AgentCall::ClusterAccess),
+            name::TRUST_UNSIGNED => Self::Agent(AgentCall::MembersWithUnsignedValues),
             name::TRUST_ADD => Self::Agent(AgentCall::AddRecord(decode(body)?)),
 
             name::VALUES_GET => Self::Agent(AgentCall::GetValue(decode(body)?)),

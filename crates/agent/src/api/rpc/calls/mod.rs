@@ -76,6 +76,7 @@ pub(super) async fn execute(core: &Core, caller: Caller, call: AgentCall) -> Out
 
         AgentCall::TrustStatus => Ok(encode(&core.trust_status().await)),
         AgentCall::ClusterAccess => Ok(encode(&core.cluster_access())),
+        AgentCall::MembersWithUnsignedValues => Ok(encode(&core.members_with_unsigned_values().await)),
         AgentCall::AddRecord(record) => Ok(encode(&core.add_record(&record).await?)),
     }
 }
