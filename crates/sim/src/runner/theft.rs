@@ -20,7 +20,7 @@ use serfdom_proto::swim::{CommandId, Instant, Notice, Rng, Severity, Suppressed,
 use serfdom_proto::wire::encrypt::Key;
 
 use self::rules::{Act, Rules};
-use self::thief::{Loot, STOLEN_NAMES};
+use self::thief::Loot;
 use self::values::Values;
 use super::{Completed, TraceEvent, Tracer, catch_panic};
 use crate::check::{Verdict, Violation, ensure};
@@ -37,6 +37,9 @@ const GRACE: Duration = Duration::from_secs(301);
 /// The first nodes have the role `admin`. The other honest ones have the role `app`, and the thief has `web`.
 const ADMINS: usize = 2;
 const ADMIN_SECRET: [u8; 32] = [0; 32];
+
+/// The first name is that of the stolen node. The machine of the second one is down.
+const STOLEN_NAMES: [&str; 2] = ["web-1", "web-2"];
 
 /// What the end of a command means.
 enum Awaited {

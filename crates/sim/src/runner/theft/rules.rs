@@ -7,8 +7,7 @@ use serfdom_proto::serf::trust::Role;
 use serfdom_proto::serf::{Event, Member, MemberEventKind};
 use serfdom_proto::swim::Name;
 
-use super::role_of;
-use super::thief::STOLEN_NAMES;
+use super::{STOLEN_NAMES, role_of};
 use crate::check::{Verdict, ensure};
 use crate::{NodeIndex, Sim};
 

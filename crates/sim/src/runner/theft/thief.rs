@@ -7,11 +7,9 @@ use serfdom_proto::wire::swim::Kind;
 
 use super::forgery::{self, Signer};
 use super::rules::Act;
-use super::{ADMIN_SECRET, EPOCH, SECOND, Theft, readable};
+use super::{ADMIN_SECRET, EPOCH, SECOND, STOLEN_NAMES, Theft, readable};
 use crate::{Attack, ModelSignatures, NodeIndex, RawMessage};
 
-/// The first name is that of the stolen node. The machine of the second one is down.
-pub(super) const STOLEN_NAMES: [&str; 2] = ["web-1", "web-2"];
 const STOLEN_SECRETS: [[u8; 32]; 2] = [[101; 32], [102; 32]];
 
 /// The role always allows the first, sometimes the second, and never the others.
