@@ -59,7 +59,8 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         match replace_key(&admin, flags, invitation, &target, out).await {
             Ok(status) => (is_rotated, stale) = (true, stale_invitations(&status)),
             Err(reason) => {
-                result = Err(can_still_read(&reason, invitation.map_or(target.as_str(), handle_of)))
+                let handle = invitation.map_or(target.as_str(), |it| handle_of(&admin.status, it));
+                result = Err(can_still_read(&reason, handle));
             }
         }
     }
@@ -198,8 +199,16 @@ async fn replace_key(
 }
 
 /// What a second run recognizes a revoked invitation by. Only the name exempts its member from `-force`.
-fn handle_of(invitation: &Invitation) -> &str {
-    if invitation.members.is_empty() || invitation.names.ends_with('*') {
+fn handle_of<'a>(status: &Status, invitation: &'a Invitation) -> &'a str {
+    let has_name = |other: &Invitation| {
+        other.id != invitation.id && covers_name(&other.names, invitation.names.as_bytes())
+    };
+
+    // The name would select the other invitation.
+    if invitation.members.is_empty()
+        || invitation.names.ends_with('*')
+        || status.invitations.iter().any(has_name)
+    {
         &invitation.id
     } else {
         &invitation.names
