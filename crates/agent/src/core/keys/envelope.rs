@@ -1,8 +1,8 @@
 //! Encrypts a new gossip key for one member.
 //!
 //! The stream that carries the key is encrypted with the old key, which the excluded machine has. So both agents agree
-//! on a secret with X25519 first, and recorded traffic does not reveal the new key. The public keys are not
-//! authenticated: an attacker that has the old key and can change packets can replace them.
+//! on a secret with X25519 first, and recorded traffic does not reveal the new key. Only invitations
+//! authenticate the public keys. Without them, an attacker that has the old key and can change packets can replace them.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephemeral};
