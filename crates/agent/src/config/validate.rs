@@ -61,11 +61,19 @@ fn validate_type(row: &Row, value: &Value) -> Result<bool, ValueError> {
     Ok(!is_empty(row.value_type, without_secrets)? || is_meant_as_zero)
 }
 
-/// Replaces a text, also in a list. A text in place of a token is probably its secret.
+/// Replaces a text, also in a list. A text in place of a token, or of a list of rights, is probably its secret.
 fn without_texts(value: &Value) -> Value {
     match value {
         Value::String(_) => "(not shown)".into(),
         Value::Array(items) => items.iter().map(without_texts).collect(),
+        Value::Object(fields) => {
+            let is_misplaced =
+                |key: &str, field: &Value| field.is_string() && !matches!(key, "name" | "sha256");
+            let shown = |(key, field): (&String, &Value)| {
+                (key.clone(), if is_misplaced(key, field) { without_texts(field) } else { field.clone() })
+            };
+            fields.iter().map(shown).collect()
+        }
         _ => value.clone(),
     }
 }
@@ -114,7 +122,9 @@ mod tests {
 
     #[test]
     fn error_omits_a_secret_in_place_of_a_token() {
-        for value in [json!("serf_SECRET"), json!(["serf_SECRET"])] {
+        for value in
+            [json!("serf_SECRET"), json!(["serf_SECRET"]), json!([{"name": "ci", "value": "serf_SECRET"}])]
+        {
             let error = validate("tokens", &value).expect_err("rejected").to_string();
             assert!(!error.contains("SECRET"), "{error}");
         }
