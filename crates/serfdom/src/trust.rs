@@ -187,7 +187,8 @@ impl Trust<'_> {
     /// The role is invalid, or the key is that of another cluster. Or this node lacks the role `admin`, has not caught up,
     /// cannot store the change, or has shut down.
     pub async fn define_role(self, admin: &AdminKey, role: &Role) -> Result<Vec<String>, Error> {
-        let record = admin.define_role(role, self.next_role_stamp()).map_err(failed)?;
+        let record =
+            admin.define_role(role, self.next_role_stamp(&self.required_status()?)).map_err(failed)?;
         self.add_record(record).await
     }
 
@@ -206,7 +207,11 @@ impl Trust<'_> {
     /// # Errors
     /// Those of [`Trust::define_role`].
     pub async fn collect(self, admin: &AdminKey) -> Result<Vec<String>, Error> {
-        self.add_record(admin.raise_floor(self.next_floor())).await
+        self.add_record(admin.raise_floor(self.next_floor(&self.required_status()?))).await
+    }
+
+    fn required_status(self) -> Result<Status, Error> {
+        self.status().ok_or_else(|| failed(TrustError::NoCredential))
     }
 
     /// [`Status::digest`], without reading the values.
@@ -217,15 +222,15 @@ impl Trust<'_> {
 
     /// The stamp for the next version of a role.
     #[doc(hidden)]
-    pub fn next_role_stamp(self) -> u64 {
-        date_of(SystemTime::now()).max(self.status().map_or(0, |status| status.role_stamp + 1))
+    pub fn next_role_stamp(self, status: &Status) -> u64 {
+        date_of(SystemTime::now()).max(status.role_stamp + 1)
     }
 
     /// The floor for the next collection.
     #[doc(hidden)]
-    pub fn next_floor(self) -> u64 {
+    pub fn next_floor(self, status: &Status) -> u64 {
         let retention = self.driver.read(|node| node.config().deletion_retention);
-        let last = self.status().and_then(|status| status.collected_until).unwrap_or_default();
+        let last = status.collected_until.unwrap_or_default();
         SystemTime::now().checked_sub(retention).map_or(0, date_of).max(last + 1)
     }
 

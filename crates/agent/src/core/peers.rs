@@ -4,11 +4,15 @@
 
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serfdom::{Name, Serf};
 
 use crate::support::text::printable;
+
+/// Most calls that run at a time. The node opens up to 256 streams, and needs some for other work.
+const CALLS_MAX: usize = 64;
 
 /// Why a call has no result.
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +38,23 @@ pub(crate) async fn call<T: DeserializeOwned>(
 
     let response = serf.request(member.clone(), body, timeout).await?;
     serde_json::from_slice(&response).map_err(|error| PeerError::Malformed(printable(&error.to_string())))
+}
+
+/// Sends one call to each member, with a body of its own. Returns the results in no order.
+pub(crate) async fn call_all<T: DeserializeOwned>(
+    serf: &Serf,
+    name: &str,
+    requests: Vec<(Name, impl Serialize)>,
+    timeout: Duration,
+) -> Vec<(Name, Result<T, PeerError>)> {
+    let mut calls = Vec::new();
+    for (member, request) in requests {
+        calls.push(async move {
+            let result = call(serf, &member, name, &request, timeout).await;
+            (member, result)
+        });
+    }
+    stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await
 }
 
 /// Splits the body of a request into the name of its call and the JSON.

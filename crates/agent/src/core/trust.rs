@@ -5,7 +5,6 @@ use std::iter;
 use std::time::Duration;
 
 use base64ct::{Base64, Encoding};
-use futures_util::{StreamExt, stream};
 use serfdom::proto::serf::trust::Record;
 use serfdom::proto::serf::{PROTOCOL_VERSION_MAX, Readiness};
 use serfdom::proto::wire::tags::encode_pairs;
@@ -34,15 +33,13 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 const CONFIRMATION_PAUSE: Duration = Duration::from_millis(20);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Most calls that run at a time.
-const CALLS_MAX: usize = 64;
-
 impl Core {
     /// `None` if the agent has no identity. The result has the members and the records of a node that has caught up.
     pub(crate) async fn trust_status(&self) -> Option<document::Status> {
         self.serf.wait_for_readiness(Readiness::HasState).await;
         let trust = self.serf.trust();
         let status = trust.status()?;
+        let (next_role_stamp, next_floor) = (trust.next_role_stamp(&status), trust.next_floor(&status));
 
         let mut verified = BTreeMap::<u64, Vec<document::Member>>::new();
         let mut unverified = Vec::new();
@@ -75,8 +72,8 @@ impl Core {
             unverified,
             invalid_values: status.invalid_values,
             excluded: self.rotations.incomplete_exclusion().await,
-            next_role_stamp: trust.next_role_stamp(),
-            next_floor: trust.next_floor(),
+            next_role_stamp,
+            next_floor,
         })
     }
 
@@ -123,27 +120,26 @@ impl Core {
 
     /// The number of values that this node keeps only because of `trust_audit`.
     pub(crate) fn unsigned_values(&self) -> usize {
-        self.serf.trust().status().filter(|status| status.is_audit).map_or(0, |status| status.invalid_values)
+        let trust = self.serf.trust();
+        if trust.is_enforcing() { 0 } else { trust.status().map_or(0, |status| status.invalid_values) }
     }
 
     /// The live members that have such values, or do not answer. A node that enforces roles lacks those values, so its
     /// collection would not sign them.
     pub(crate) async fn members_with_unsigned_values(&self) -> Vec<document::Member> {
-        let ask = |peer: Name| async move {
-            let count =
-                peers::call::<usize>(&self.serf, &peer, name::TRUST_UNSIGNED, &(), CONFIRMATION_TIMEOUT)
-                    .await;
-            let member = document::Member {
-                name: lossy(peer.as_bytes()),
-                status: Status::Alive.to_string(),
-                reason: None,
-            };
-            (!matches!(count, Ok(0))).then_some(member)
-        };
+        let requests = self.verified_agents(Status::Alive).into_iter().map(|peer| (peer, ())).collect();
+        let mut counts =
+            peers::call_all::<usize>(&self.serf, name::TRUST_UNSIGNED, requests, CONFIRMATION_TIMEOUT).await;
+        counts.retain(|(_, count)| !matches!(count, Ok(0)));
+        counts.sort_by(|(a, _), (b, _)| a.cmp(b));
 
-        let calls = Vec::from_iter(self.verified_agents(Status::Alive).into_iter().map(ask));
-        let results: Vec<_> = stream::iter(calls).buffered(CALLS_MAX).collect().await;
-        results.into_iter().flatten().collect()
+        let status = Status::Alive.to_string();
+        let listed = |(peer, _): (Name, _)| document::Member {
+            name: lossy(peer.as_bytes()),
+            status: status.clone(),
+            reason: None,
+        };
+        counts.into_iter().map(listed).collect()
     }
 
     /// Waits until a verified peer has the records of this node and any new values, unless the node has no such peer.

@@ -134,7 +134,7 @@ async fn collect(flags: &Flags, out: &mut Output) -> Result {
     require_force(flags, failed, "drops the old writes that only these failed members have")?;
     if !admin.status.audit {
         let holders: Vec<Listed> = call(&admin.agent, name::TRUST_UNSIGNED, &()).await?;
-        let harm = "agent lacks the unsigned values of members with 'trust_audit', so run the command there. Here it drops those of";
+        let harm = "may drop unsigned values. Run it on a member with 'trust_audit'. These members have some, or do not answer";
         require_force(flags, holders.iter(), harm)?;
     }
 

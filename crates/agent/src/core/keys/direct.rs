@@ -3,37 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serfdom::{Key, Name, Serf};
 
 use super::envelope::{Envelope, PublicKey};
 use super::faults::Faults;
 use super::participant::{APPLY, Action, BEGIN, Order};
-use crate::core::peers::{self, PeerError};
+use crate::core::peers::{PeerError, call_all};
 
-/// Most calls that run at a time. The node opens up to 256 streams, and needs some for other work.
-const CALLS_MAX: usize = 64;
 /// Longest wait for a change, which includes a sync of the member's disk.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Sends one call to each member, with a body of its own. Returns the results in no order.
-pub(super) async fn call_all<T: DeserializeOwned>(
-    serf: &Serf,
-    name: &str,
-    requests: Vec<(Name, impl Serialize)>,
-    timeout: Duration,
-) -> Vec<(Name, Result<T, PeerError>)> {
-    let mut calls = Vec::new();
-    for (member, request) in requests {
-        calls.push(async move {
-            let result = peers::call(serf, &member, name, &request, timeout).await;
-            (member, result)
-        });
-    }
-    stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await
-}
 
 /// The members whose keys are locked for this rotation, each with the ID of its session.
 pub(super) struct Sessions<'a> {

@@ -6,10 +6,10 @@ use std::time::Duration;
 use serfdom::{Member, Name, Serf, Status};
 use serfdom_client::remote::keys::Options;
 
-use super::direct::call_all;
 use super::faults::{Faults, first_of};
 use super::gossip::KeyQueries;
 use super::participant::{CHECK, Readiness};
+use crate::core::peers::call_all;
 use crate::support::text::{logged_name, printable};
 
 /// Longest wait for the response of an agent.

@@ -100,7 +100,7 @@ fn collecting_without_the_unsigned_values_of_a_peer_needs_force() {
     let web = web_member(&ops, "web-1", json!({"trust_audit": true}));
     succeed(&web, "kv put config/x beyond-its-role");
 
-    assert_refused(&ops, "trust collect", "drops those of: web-1.");
+    assert_refused(&ops, "trust collect", "have some, or do not answer: web-1.");
     succeed(&ops, "trust collect -force");
 }
 
