@@ -22,32 +22,36 @@ LAST_ACK_TIMEOUT = 5.0
 class Pings:
     """Pings a node from a process of its own, whether earlier pings are answered or not."""
 
-    def __init__(self, node: tuple[str, int], name: str) -> None:
-        """Returns when the node has answered its first ping."""
+    def __init__(self, node: tuple[str, int], name: str, socket_type: type[socket.socket] = socket.socket) -> None:
+        """Returns when the node has answered its first ping. `socket_type` can add encryption."""
+        self.name = name
         self.connection, other_end = multiprocessing.Pipe()
-        self.process = multiprocessing.get_context("spawn").Process(target=ping, args=(node, name, other_end), daemon=True)
+        self.process = multiprocessing.get_context("spawn").Process(target=ping, args=(node, name, socket_type, other_end), daemon=True)
         self.process.start()
         if not self.connection.poll(TIMEOUT):
             raise SystemExit(f"{name} answers no ping")
         self.connection.recv()
 
-    def stop(self) -> str:
-        """Returns a summary of the latencies."""
+    def finish(self) -> tuple[list[float], int]:
+        """Returns the sorted latencies in milliseconds, and the number of lost pings."""
         self.connection.send(None)
         latencies, lost = self.connection.recv()
         self.process.join()
+        return sorted(latencies), lost
 
-        latencies.sort()
+    def stop(self) -> str:
+        """Returns a summary of the latencies."""
+        latencies, lost = self.finish()
         median, rare, longest = statistics.median(latencies), latencies[len(latencies) * 999 // 1000], latencies[-1]
         summary = f"median {median:.2f} ms, 99.9 % {rare:.2f} ms, longest {longest:.2f} ms of {len(latencies)} pings"
         return f"{summary}; {lost} more were LOST" if lost else summary
 
 
 class Pinger:
-    def __init__(self, node: tuple[str, int], name: str) -> None:
+    def __init__(self, node: tuple[str, int], name: str, socket_type: type[socket.socket]) -> None:
         self.node = node
         self.name = name
-        self.socket = socket.socket(type=socket.SOCK_DGRAM)
+        self.socket = socket_type(type=socket.SOCK_DGRAM)
         self.socket.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 << 20)
         self.socket.setblocking(False)
@@ -77,8 +81,8 @@ class Pinger:
                     self.latencies.append((seconds * 10**9 + nanoseconds - sent) / 1e6)
 
 
-def ping(node: tuple[str, int], name: str, parent: Connection) -> None:
-    pinger = Pinger(node, name)
+def ping(node: tuple[str, int], name: str, socket_type: type[socket.socket], parent: Connection) -> None:
+    pinger = Pinger(node, name, socket_type)
     while not pinger.latencies:
         pinger.send()
         pinger.receive_after(0.05)

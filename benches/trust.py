@@ -18,7 +18,6 @@ import argparse
 import base64
 import http.client
 import json
-import multiprocessing
 import os
 import selectors
 import socket
@@ -29,14 +28,13 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from local_agent import HOST, TIMEOUT, LocalAgent, free_port, until
 from outages import enter_namespaces
-from pauses import INTERVAL, LAST_ACK_TIMEOUT, Pinger
+from pauses import Pings
 
 KEY = "pQGwGlFAbqpQrsPNnTbVz5FNR0cjxOIBH3V9VFOySEg="
 VALUE_BYTES = 100
@@ -67,47 +65,16 @@ class SealedSocket(socket.socket):
         return self.cipher.decrypt(sealed[1:13], sealed[13:], b""), ancillary, flags, source
 
 
-def ping(node: tuple[str, int], name: str, parent: Connection) -> None:
-    pinger = Pinger(node, name)
-    pinger.socket = SealedSocket(fileno=pinger.socket.detach())
-    pinger.socket.setblocking(False)
-    while not pinger.latencies:
-        pinger.send()
-        pinger.receive_after(0.05)
-    pinger.sent.clear()
-    pinger.latencies.clear()
-    parent.send(None)
-
-    while not parent.poll():
-        pinger.send()
-        pinger.receive_after(INTERVAL)
-
-    deadline = time.monotonic() + LAST_ACK_TIMEOUT
-    while pinger.sent and time.monotonic() < deadline:
-        pinger.receive_after(INTERVAL)
-    parent.send((max(pinger.latencies), len(pinger.sent)))
+def start_pings(agent: LocalAgent) -> Pings:
+    return Pings(agent.gossip, agent.name, SealedSocket)
 
 
-class SealedPings:
-    """Like `pauses.Pings`, for an agent with encryption."""
-
-    def __init__(self, agent: LocalAgent) -> None:
-        self.name = agent.name
-        self.connection, other_end = multiprocessing.Pipe()
-        self.process = multiprocessing.get_context("spawn").Process(target=ping, args=(agent.gossip, agent.name, other_end), daemon=True)
-        self.process.start()
-        if not self.connection.poll(TIMEOUT):
-            raise SystemExit(f"{agent.name} answers no ping")
-        self.connection.recv()
-
-    def stop(self) -> float:
-        """Returns the longest latency in milliseconds."""
-        self.connection.send(None)
-        longest, lost = self.connection.recv()
-        self.process.join()
-        if lost:
-            print(f"| {self.name} has LOST {lost} pings, so the next pause is a lower bound | | | | |")
-        return float(longest)
+def longest_pause(pings: Pings) -> float:
+    """Stops the pings. Returns milliseconds."""
+    latencies, lost = pings.finish()
+    if lost:
+        print(f"| {pings.name} has LOST {lost} pings, so the next pause is a lower bound | | | | |")
+    return latencies[-1]
 
 
 class Agent(LocalAgent):
@@ -275,19 +242,19 @@ def catch_up(cluster: Cluster, count: int) -> CatchUp:
         until(f"the rest of {agent.name}", agent.is_idle)
 
     newcomer = cluster.add()
-    pings = SealedPings(newcomer)
+    pings = start_pings(newcomer)
     began, cpu_before = time.monotonic(), newcomer.cpu_seconds()
     cluster.join(newcomer)
     seconds = newcomer.await_values(count) - began
     cpu_seconds = newcomer.cpu_seconds() - cpu_before
 
     until("the rest of the newcomer", newcomer.is_idle)
-    return CatchUp(seconds, cpu_seconds, pings.stop())
+    return CatchUp(seconds, cpu_seconds, longest_pause(pings))
 
 
 def measure_revocation(cluster: Cluster, count: int) -> None:
     admin, writer, peer = cluster.agents
-    admin_pings, peer_pings = SealedPings(admin), SealedPings(peer)
+    admin_pings, peer_pings = start_pings(admin), start_pings(peer)
 
     began = time.monotonic()
     admin.command("revoke", writer.name, "-keep-key", cluster.admin_key)
@@ -295,8 +262,8 @@ def measure_revocation(cluster: Cluster, count: int) -> None:
 
     for agent in admin, peer:
         until(f"the rest of {agent.name}", agent.is_idle)
-    row("longest pause of its agent, ms", None, admin_pings.stop())
-    row("longest pause of a peer, ms", None, peer_pings.stop())
+    row("longest pause of its agent, ms", None, longest_pause(admin_pings))
+    row("longest pause of a peer, ms", None, longest_pause(peer_pings))
 
     for agent in admin, peer:
         if (kept := len(json.loads(agent.command("kv", "export"))["values"])) != count:
