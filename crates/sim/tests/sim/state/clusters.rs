@@ -135,14 +135,20 @@ fn renamed_node_leaves_no_ghost() {
     assert_eq!((sim.status(0, 2), value(sim, 2, "k")), (Status::Alive, Some("v")));
 }
 
-#[test]
-fn moved_disk_does_not_capture_a_cluster_that_is_a_moment_old() {
-    let sim = &mut Sim::new(1);
-    add_cluster(sim, 0..1, "staging");
+/// Node 0 is down, and has the disk of another cluster.
+fn with_moved_disk() -> Sim {
+    let mut sim = Sim::new(1);
+    add_cluster(&mut sim, 0..1, "staging");
     let mut content = sim.state_disk(0).content();
     content.has_moved = true;
     sim.kill(0);
     sim.state_disk_mut(0).restore(content);
+    sim
+}
+
+#[test]
+fn moved_disk_does_not_capture_a_cluster_that_is_a_moment_old() {
+    let sim = &mut with_moved_disk();
 
     (1..3).for_each(|at| _ = sim.add(with_disk(at)).unwrap());
     sim.join(2, 1);
@@ -159,12 +165,7 @@ fn moved_disk_does_not_capture_a_cluster_that_is_a_moment_old() {
 
 #[test]
 fn operator_merges_a_cluster_that_cannot_settle_its_id_with_a_moved_disk() {
-    let sim = &mut Sim::new(1);
-    add_cluster(sim, 0..1, "staging");
-    let mut content = sim.state_disk(0).content();
-    content.has_moved = true;
-    sim.kill(0);
-    sim.state_disk_mut(0).restore(content);
+    let sim = &mut with_moved_disk();
 
     // Without its peer, node 1 has no majority for its ID.
     (1..3).for_each(|at| _ = sim.add(with_disk(at)).unwrap());

@@ -70,7 +70,7 @@ fn restart(sim: &mut Sim, at: NodeIndex, to: NodeIndex) {
 
 /// Runs until a command has ended.
 #[track_caller]
-fn outcome(sim: &mut Sim, command: CommandId) -> Outcome {
+pub(crate) fn outcome(sim: &mut Sim, command: CommandId) -> Outcome {
     let until = sim.now() + 60 * SECOND;
     loop {
         if let (_, Event::Done { id, outcome }) = sim.advance(until).expect("the command ends")
@@ -81,7 +81,7 @@ fn outcome(sim: &mut Sim, command: CommandId) -> Outcome {
     }
 }
 
-fn begin_write(sim: &mut Sim, at: NodeIndex, write: Write) -> CommandId {
+pub(crate) fn begin_write(sim: &mut Sim, at: NodeIndex, write: Write) -> CommandId {
     sim.command(at, |id| Command::Write { id, write })
 }
 

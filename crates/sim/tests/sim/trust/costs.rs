@@ -114,6 +114,26 @@ fn flood_from_many_addresses_costs_a_bounded_number_of_verifications() {
 }
 
 #[test]
+fn newcomer_does_not_take_a_repair_that_a_flood_has_stopped_for_complete() {
+    let sim = &mut formed(1, 1, invited);
+    put_many(sim, 0, 500);
+    sim.add(invited(1)).unwrap();
+    sim.join(1, 0);
+    while node(sim, 1).values_status().keys == 0 {
+        assert!(sim.step(sim.now() + SECOND));
+    }
+
+    for number in 0..8 {
+        let message = bad_message(sim, 7 * number);
+        inject_from(sim, 1, sim.addr(0), &message);
+    }
+    while !node(sim, 1).values_status().is_confirmed {
+        assert!(sim.step(sim.now() + 10 * SECOND));
+    }
+    assert_eq!(value_count(sim, 1), 500);
+}
+
+#[test]
 fn newcomer_verifies_at_most_64_entries_for_each_input() {
     let sim = &mut formed(1, 1, invited);
     put_many(sim, 0, 2000);

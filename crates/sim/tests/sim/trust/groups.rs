@@ -49,7 +49,7 @@ fn group_of_60_adds_no_records_and_admits_no_other_name() {
 }
 
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "takes minutes; run `cargo test -p serfdom-sim --test sim group_of_1000 -- --ignored`"]
 fn group_of_1000_adds_no_records_and_admits_no_other_name() {
     check_group(1000);
 }

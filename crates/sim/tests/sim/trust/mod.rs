@@ -26,6 +26,7 @@ use serfdom_proto::swim::{Address, CommandId, Name};
 use serfdom_sim::{ModelSignatures, NodeIndex, RawMessage, Sim};
 
 use self::forgery::Signer;
+use crate::state::{begin_write, outcome};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
@@ -131,23 +132,6 @@ fn agrees(sim: &Sim) -> bool {
 #[track_caller]
 fn await_agreement(sim: &mut Sim) {
     assert!(sim.until(120 * SECOND, 100 * MS, agrees), "the nodes do not agree");
-}
-
-/// Runs until a command has ended.
-#[track_caller]
-fn outcome(sim: &mut Sim, command: CommandId) -> Outcome {
-    let until = sim.now() + 60 * SECOND;
-    loop {
-        if let (_, Event::Done { id, outcome }) = sim.advance(until).expect("the command ends")
-            && id == command
-        {
-            return outcome;
-        }
-    }
-}
-
-fn begin_write(sim: &mut Sim, at: NodeIndex, write: Write) -> CommandId {
-    sim.command(at, |id| Command::Write { id, write })
 }
 
 #[track_caller]
