@@ -1,5 +1,7 @@
 """Names, contrast and narrow screens, in all views."""
 
+from harness import until
+
 from .agents import Agent
 from .foreign_text import VIEWS, hostile_member
 
@@ -27,7 +29,9 @@ TOO_WIDE = """return [...document.querySelectorAll("header > *, .banner, .headin
 def all_views_have_names_and_contrast_and_fit_a_narrow_screen(page):
     local = Agent("lb-1", services=[{"name": "api", "port": 9000}])
     hostile_member(local)
-    Agent("web-1", local, services=[{"name": "web", "port": 80}]).crash()
+    web = Agent("web-1", local, services=[{"name": "web", "port": 80}])
+    until("the service of web-1", lambda: b'"web"' in local.request("GET v1/services"))
+    web.crash()
     page.open(local, "values")
     page.shows(".key-list", "<img")
     page.go("")

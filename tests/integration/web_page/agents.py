@@ -36,6 +36,9 @@ class Agent:
             "gossip": {"suspicion_mult": 10, "suspicion_max_timeout_mult": 1, "user_coalesce_period": "0s"},
             "start_join": [join.ip] if join else [], **config}))
         self.start()
+        # An agent answers requests before it has joined.
+        if join:
+            until(f"the join of {ip}", lambda: name in [it["name"] for it in json.loads(join.request("GET v1/members"))["members"]])
 
     def start(self):
         with open(f"{self.ip}.log", "a") as log:
