@@ -449,8 +449,9 @@ impl Runner<'_> {
         let before = failed_probes(&self.sim);
         // This is longer than the longest suspicion. A node that misses the refutation may believe the accusation.
         self.idle(30 * SECOND, live.len() / 3)?;
-        // One failed probe is allowed, because the network may delay an ack for too long.
-        let reaches = live.len() <= 2 || failed_probes(&self.sim) <= before + 1;
+        // The network may delay an ack for too long. Reordering multiplies the delay of each of the four hops.
+        let failed_max = if scenario.link.reordering > 0.0 { 2 } else { 1 };
+        let reaches = live.len() <= 2 || failed_probes(&self.sim) <= before + failed_max;
         ensure!(reaches, [a, b], "{a} does not reach {b} with indirect probes");
         self.perform(Action::Heal)?;
 
