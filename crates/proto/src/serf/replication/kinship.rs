@@ -21,6 +21,8 @@ use crate::swim::{Address, LoggedName, Name, Severity, Topic};
 
 /// Most peers with this node's ID that are remembered. They are only counted against the foreign ones.
 const KIN_MAX: usize = 64;
+/// Most witnesses that are remembered. A cluster of more than twice as many members needs one vote above a majority.
+const WITNESSES_MAX: usize = 64;
 /// The floor of a former cluster whose members keep no values.
 pub(super) const DISCARDED: u64 = u64::MAX;
 
@@ -30,6 +32,8 @@ pub(super) struct Kinship {
     lineage: Lineage,
     /// The live peers with the ID of this node.
     kin: BTreeSet<Name>,
+    /// The peers that have had no higher floor than this node, at some time since its start.
+    witnesses: BTreeSet<Name>,
     /// The members that this node exchanges no values with, and their IDs.
     foreign: BTreeMap<Name, u64>,
     /// For a node that enforces roles: the members whose copies do not count.
@@ -58,6 +62,10 @@ impl Kinship {
 
     pub(super) fn size(&self) -> usize {
         self.lineage.size as usize
+    }
+
+    pub(super) fn witnesses(&self) -> usize {
+        self.witnesses.len()
     }
 
     pub(super) fn foreign(&self) -> impl ExactSizeIterator<Item = &Name> {
@@ -180,7 +188,18 @@ impl Kinship {
         if header.is_settled && !own.is_settled {
             self.settle(cx);
         }
+        self.record_witness(cx, table, header);
         true
+    }
+
+    fn record_witness(&mut self, cx: &Context, table: &Table, header: &Header<'_>) {
+        if self.witnesses.len() < WITNESSES_MAX
+            && header.floor <= self.floor()
+            && !self.witnesses.contains(header.from)
+            && let Some(record) = table.get(header.from).filter(|record| record.name() != cx.name())
+        {
+            self.witnesses.insert(record.name().clone());
+        }
     }
 
     /// Returns true once: when this node exchanges values for the first time.
@@ -246,6 +265,7 @@ impl Kinship {
         let former = self.lineage.cluster;
         self.lineage = Lineage { cluster, floor: 0, former, former_floor, ..self.lineage };
         self.kin.clear();
+        self.witnesses.clear();
         self.foreign.clear();
         self.announce(cx);
     }

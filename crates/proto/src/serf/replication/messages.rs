@@ -108,6 +108,8 @@ messages! {
         pub(super) is_ending: bool = E if is_set,
         /// The size of the cluster, as the sender remembers it.
         pub(super) size: u32 = N if is_set,
+        /// For a proposed floor: the peers that have had no higher floor than the sender, since its start.
+        pub(super) witnesses: u32 = W if is_set,
     }
 
     /// Requests the entries at some positions.

@@ -14,7 +14,7 @@ use crate::serf::members::table::{Record, Table};
 use crate::serf::replication::comparison::{Answer, Comparison};
 use crate::serf::replication::index::{Index, SETTLING};
 use crate::serf::replication::kinship::Kinship;
-use crate::serf::replication::messages::Question;
+use crate::serf::replication::messages::{Question, Sums};
 use crate::serf::replication::store::Store;
 use crate::serf::state::{DELETION_BYTES_MAX, Obstacle, StateError};
 use crate::swim::{CommandId, Instant, Name};
@@ -47,8 +47,25 @@ struct Round {
     commands: Vec<CommandId>,
     /// The largest size of the cluster that a member remembers.
     size: usize,
+    newest: Voter,
     own_sums: Option<(Instant, Vec<u64>)>,
     patience: Duration,
+}
+
+/// The member of a round that has compared its floor with the fewest peers since its start.
+#[derive(Debug)]
+struct Voter {
+    name: Name,
+    witnesses: usize,
+}
+
+impl Voter {
+    /// Two bare majorities may share only this member. With a lost or restored disk, it would vote in both. Half of the
+    /// cluster, without itself, includes another member of each earlier majority.
+    fn find_obstacle(&self, present: usize, size: usize) -> Option<Obstacle> {
+        let witnesses = self.witnesses.max(present.saturating_sub(1));
+        (present < size && 2 * witnesses < size).then(|| Obstacle::Restarted(self.name.clone()))
+    }
 }
 
 /// A round that all live members have agreed to.
@@ -81,8 +98,15 @@ impl Rounds {
         let until = if until == SETTLING { until } else { until.max(self.promised) };
         let comparison =
             Comparison::new(cx, Question { until, is_forced: !commands.is_empty(), ..Question::default() });
-        self.running =
-            Some(Round { comparison, commands, size: kinship.size(), own_sums: None, patience: PATIENCE });
+        let newest = Voter { name: cx.name().clone(), witnesses: kinship.witnesses() };
+        self.running = Some(Round {
+            comparison,
+            commands,
+            size: kinship.size(),
+            newest,
+            own_sums: None,
+            patience: PATIENCE,
+        });
     }
 
     /// Returns whether this node agrees that a peer makes this stamp the floor.
@@ -108,9 +132,18 @@ impl Rounds {
     }
 
     /// Handles the sums of a peer. Returns whether buckets are still open.
-    pub(super) fn record(&mut self, cx: &Context, index: &Index, answer: Answer<'_>, size: usize) -> bool {
+    pub(super) fn record(
+        &mut self,
+        cx: &Context,
+        index: &Index,
+        answer: Answer<'_>,
+        reply: &Sums<'_>,
+    ) -> bool {
         let Some(round) = &mut self.running else { return false };
-        round.size = round.size.max(size);
+        round.size = round.size.max(reply.size as usize);
+        if (reply.witnesses as usize) < round.newest.witnesses {
+            round.newest = Voter { name: answer.from.into(), witnesses: reply.witnesses as usize };
+        }
         round.patience = PATIENCE + Duration::from_secs((index.len() / ENTRIES_PER_SECOND) as u64);
 
         let until = round.comparison.until();
@@ -121,7 +154,7 @@ impl Rounds {
 
     /// Includes the live members, and ends the round when all have agreed or none makes progress.
     pub(super) fn advance(&mut self, cx: &mut Context, table: &Table, kinship: &Kinship) -> Option<Agreed> {
-        let Round { comparison, commands, size, patience, .. } = self.running.as_mut()?;
+        let Round { comparison, commands, size, newest, patience, .. } = self.running.as_mut()?;
         let until = comparison.until();
         if let Some(pending) = comparison.pending() {
             if cx.now() >= comparison.last_progress() + *patience {
@@ -145,9 +178,16 @@ impl Rounds {
 
         let is_forced = !commands.is_empty();
         let size = if is_forced { 0 } else { *size };
-        let obstacle = missing.map(Obstacle::NotAgreed).or_else(|| find_obstacle(cx, table, kinship, size));
-        let is_overtaken = until != SETTLING && until < self.promised;
-        let obstacle = obstacle.or_else(|| is_overtaken.then(|| Obstacle::NotAgreed(cx.name().clone())));
+        let mut obstacle =
+            missing.map(Obstacle::NotAgreed).or_else(|| find_obstacle(cx, table, kinship, size));
+        if obstacle.is_none() && until != SETTLING {
+            let (present, _) = kinship.count_members(table);
+            obstacle = if until < self.promised {
+                Some(Obstacle::NotAgreed(cx.name().clone()))
+            } else {
+                newest.find_obstacle(present, size)
+            };
+        }
 
         let agreed = obstacle.is_none().then_some(Agreed { until, is_forced });
         self.end(cx, obstacle.map_or(Ok(()), Err));

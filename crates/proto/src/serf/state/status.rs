@@ -73,6 +73,12 @@ pub enum Obstacle {
     /// The cluster has invitations. A stolen member could otherwise erase all values.
     #[error("only the admin key collects them: run `serf trust collect`")]
     NeedsAdminKey,
+    /// The live members are a majority only with this one. Its former disk may have been part of another majority.
+    #[error(
+        "the member '{}' has restarted while nearly half of the cluster is missing: start the others, or remove them",
+        LoggedName(.0.as_bytes())
+    )]
+    Restarted(Name),
 }
 
 /// The way out of a wait that a node must not end by itself.

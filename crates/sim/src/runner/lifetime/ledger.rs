@@ -19,6 +19,8 @@ pub(super) struct Ledger {
     pending: BTreeMap<CommandId, (String, usize)>,
     /// The versions that nodes have saved for the operator.
     dropped: BTreeSet<(String, usize)>,
+    /// The nodes whose disks have been replaced.
+    replaced: BTreeSet<NodeIndex>,
 }
 
 #[derive(Debug, Default)]
@@ -91,8 +93,13 @@ impl Ledger {
     }
 
     /// Withdraws the promise of each forgotten deletion that fewer than half of the nodes know of without this disk.
-    /// The others are a majority that has never heard of it.
+    /// The others are a majority that has never heard of it. The disk of a single node excuses nothing.
     pub(super) fn lose_vote(&mut self, sim: &Sim, lost: NodeIndex, nodes: usize) {
+        self.replaced.insert(lost);
+        if self.replaced.len() == 1 {
+            return;
+        }
+
         for (name, key) in self.keys.iter_mut().filter(|(_, key)| key.is_deleted) {
             let is_forgotten = (0..nodes).any(|at| sim.state_disk(at).has_forgotten(name));
             let holders =

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use serfdom_proto::serf::Config;
-use serfdom_proto::serf::state::{Decision, Obstacle, StateError, Write};
+use serfdom_proto::serf::state::{Decision, Obstacle, StateError, Stored, Write};
+use serfdom_proto::serf::{Command, Config};
 use serfdom_sim::{NodeIndex, Sim};
 
 use crate::state::{
@@ -85,6 +85,44 @@ fn smaller_side_forgets_nothing_after_a_restart_until_an_operator_says_so() {
     assert_eq!(decide(sim, 1, Decision::Forget), Ok(()));
     await_agreement(sim, 2 * SECOND);
     assert_eq!(status(sim, 0).deletions, 0);
+}
+
+#[test]
+fn node_that_has_lost_its_disk_completes_no_second_majority() {
+    for has_backup in [false, true] {
+        let sim = &mut cluster(5);
+        let disk = if has_backup { sim.state_disk(4).content() } else { Stored::default() };
+        sim.network.partitions.extend([(0, 1), (1, 1)]);
+        write(sim, 0, Write::delete("removed")).unwrap();
+        sim.run(30 * SECOND);
+        delete_and_forget(sim, 2);
+
+        sim.kill(4);
+        sim.state_disk_mut(4).restore(disk);
+        sim.network.partitions.insert(4, 1);
+        restart(sim, 4, 0);
+        sim.run(60 * SECOND);
+        let obstacle = status(sim, 0).obstacle;
+        heal(sim);
+
+        assert_eq!(["gone", "removed", "kept"].map(|key| value(sim, 0, key)), [None, None, Some("old")]);
+        assert!(obstacle.is_some_and(|obstacle| obstacle.to_string().contains("'n0004' has restarted")));
+    }
+}
+
+#[test]
+fn restarted_node_counts_again_when_the_missing_member_is_removed() {
+    let sim = &mut cluster(3);
+    sim.kill(2);
+    restart(sim, 1, 0);
+    write(sim, 0, Write::delete("gone")).unwrap();
+    sim.run(60 * SECOND);
+    assert_eq!(status(sim, 0).deletions, 1);
+
+    let name = sim.name(2);
+    sim.command(0, |id| Command::ForceLeave { id, name, prune: false });
+
+    assert!(sim.until(60 * SECOND, SECOND, |sim| status(sim, 0).deletions == 0));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::serf::extension::{self, Header, Kind};
 use crate::serf::members::table::Table;
 use crate::serf::replication::comparison::Answer;
 use crate::serf::replication::fetch::Wanted;
-use crate::serf::replication::index::{BUCKETS, Span};
+use crate::serf::replication::index::{BUCKETS, SETTLING, Span};
 use crate::serf::replication::messages::{
     Copied, Digests, Notice, Page, Pull, Question, Step, Sums, WireEntry, encode, encode_for_path, pack,
     unpack,
@@ -356,7 +356,8 @@ impl Replica {
             if wants_stored { self.writer.hurry_unstored(cx.now(), store, until) } else { Vec::new() };
 
         let (size, is_ending) = (self.kinship.lineage().size, self.handover.has_begun());
-        let sums = Sums { sums: &sums, until, unstored: &unstored, is_ending, size };
+        let witnesses = if is_proposal && until != SETTLING { self.kinship.witnesses() as u32 } else { 0 };
+        let sums = Sums { sums: &sums, until, unstored: &unstored, is_ending, size, witnesses };
         let reply = encode(cx, Kind::Sums, header.id, message.set, &sums);
         cx.send_reliably(peer.clone(), reply, 0);
 
@@ -420,7 +421,7 @@ impl Replica {
         };
 
         let differs = if self.rounds.comparison().is_some_and(|comparison| comparison.id == id) {
-            self.rounds.record(cx, index, answer()?, reply.size as usize)
+            self.rounds.record(cx, index, answer()?, &reply)
         } else if let Some(comparison) = self.handover.comparisons().find(|comparison| comparison.id == id) {
             if reply.is_ending {
                 comparison.give_up(from);
