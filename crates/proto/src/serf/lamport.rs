@@ -20,7 +20,7 @@ impl LamportClock {
     pub(crate) const START: Self = Self(1);
 
     /// The current time. The next message to be sent has this time.
-    pub(crate) fn time(self) -> u64 {
+    pub(crate) const fn time(self) -> u64 {
         self.0
     }
 

@@ -517,7 +517,7 @@ impl Layer {
         self.recovery.seed_command(&mut self.cx, self.members.table(), list, command);
     }
 
-    pub(crate) fn begin_due_fetch(&mut self) -> Option<Peer> {
+    pub(crate) fn begin_due_fetch(&mut self) -> Vec<Peer> {
         self.recovery.begin_due_fetch(&mut self.cx, self.members.table())
     }
 

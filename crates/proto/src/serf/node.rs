@@ -766,7 +766,7 @@ impl Node {
         self.layer.reap_if_due();
         self.layer.end_due_delays();
 
-        if let Some(peer) = self.layer.begin_due_fetch() {
+        for peer in self.layer.begin_due_fetch() {
             self.start_push_pull(Task::Fetch, vec![peer]);
         }
 

@@ -331,3 +331,28 @@ fn four_of_five_that_leave_and_return_together_are_listed_within_two_seconds() {
         assert!(cluster.is_one(), "seed {seed}");
     }
 }
+
+#[test]
+fn nodes_that_join_a_seed_before_its_own_join_get_the_clocks_of_the_cluster() {
+    for seed in 0..10 {
+        let mut sim = Sim::new(seed);
+        (0..7).for_each(|at| _ = sim.add(Sim::lan(at)).unwrap());
+        sim.command(0, |id| Command::UserEvent {
+            id,
+            name: "deploy".into(),
+            payload: vec![],
+            coalesce: false,
+        });
+        // The gossip of the event ends before the others join.
+        sim.join(1, 0);
+        sim.run(10 * SECOND);
+        (3..7).for_each(|at| _ = sim.join(at, at - 1));
+        sim.run(SECOND);
+
+        sim.join(2, 0);
+        sim.run(SECOND);
+
+        let times: Vec<u64> = sim.nodes().map(|node| node.gauges().event_time).collect();
+        assert_eq!(times, [2; 7], "seed {seed}");
+    }
+}

@@ -292,7 +292,7 @@ fn random_scenarios_break_no_rule_and_are_reproducible() {
 fn scenarios_that_once_broke_a_rule_of_values_break_none() {
     for seed in [
         301, 3445, 11_002_862, 11_003_995, 12_001_833, 12_003_715, 13_003_872, 14_000_151, 14_007_222,
-        15_000_665, 15_001_620, 15_002_259, 15_003_264,
+        15_000_665, 15_001_620, 15_002_259, 15_003_264, 28_000_167,
     ] {
         let result = run_scenario(&Scenario::draw(seed, 9), None);
         assert!(result.is_ok(), "seed {seed}: {result:?}");
@@ -310,6 +310,14 @@ fn scenarios_that_once_failed_break_no_rule() {
     ] {
         let scenario = Scenario::draw(seed, 9).keeping(kept);
         assert_eq!(run_scenario(&scenario, None).err(), None, "seed {seed}");
+    }
+}
+
+/// Nodes joined a seed that had just restarted too, and an older member dropped their events or queries.
+#[test]
+fn scenarios_with_chains_of_joins_that_once_failed_break_no_rule() {
+    for seed in [24_001_211, 24_002_984, 25_001_828] {
+        assert_eq!(run_scenario(&Scenario::draw(seed, 9), None).err(), None, "seed {seed}");
     }
 }
 

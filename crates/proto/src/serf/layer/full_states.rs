@@ -56,6 +56,8 @@ impl Layer {
             self.first_state_arrives(listing, exchange);
         }
         self.recovery.state_merged(self.cx.now(), self.members.table(), listing);
+        let clocks = self.clocks();
+        self.recovery.early_joiners().record_state(&self.cx, self.members.table(), &state, exchange, clocks);
 
         self.members.merge_clock(&state, exchange);
         self.events.merge_clock(&state, exchange);

@@ -5,11 +5,13 @@
 //! | [`Contacts`] | pings and calls lost members and seeds |
 //! | [`rejoin`] | contacts the members of the snapshot after a restart |
 //! | [`first_state`] | fetches the first full state, and decides when the member list is complete |
+//! | [`early_joiners`] | passes the clocks of the cluster on to the peers that have joined too early |
 //! | [`cut_off`] | keeps the members that failed while no peer answered |
 //!
 //! The methods return the peers to contact, and the caller starts the pings and push/pulls.
 
 mod cut_off;
+mod early_joiners;
 mod first_state;
 mod rejoin;
 
@@ -18,6 +20,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use self::cut_off::SilentMembers;
+use self::early_joiners::EarlyJoiners;
 use self::first_state::{FirstState, JOIN_TIME};
 use self::rejoin::{Rejoin, RejoinStep};
 use crate::serf::context::Context;
@@ -41,6 +44,7 @@ pub(crate) struct Recovery {
     /// None unless this node still contacts the members of its snapshot.
     rejoin: Option<Rejoin>,
     first_state: FirstState,
+    early_joiners: EarlyJoiners,
     silent: SilentMembers,
     /// The unknown names that operators have removed on this node.
     dismissed: usize,
@@ -55,6 +59,7 @@ impl Recovery {
         Self {
             contacts: Contacts::new(config.reconnect_interval, ping_time),
             rejoin: None,
+            early_joiners: EarlyJoiners::default(),
             first_state: FirstState::new(cx.now()),
             silent: SilentMembers::default(),
             dismissed: 0,
@@ -208,6 +213,10 @@ impl Recovery {
         self.first_state.record_merge(now, table, listing);
     }
 
+    pub(crate) fn early_joiners(&mut self) -> &mut EarlyJoiners {
+        &mut self.early_joiners
+    }
+
     // Deadlines
 
     pub(crate) fn next_deadline(&self, cx: &Context) -> Option<Deadline> {
@@ -215,6 +224,7 @@ impl Recovery {
             Deadline::of(if cx.is_alive() { self.contacts.next_deadline() } else { None }, Reason::Reconnect),
             Deadline::of(self.next_rejoin_round(), Reason::Reconnect),
             Deadline::of(self.first_state.next_fetch(), Reason::PushPull),
+            Deadline::of(self.early_joiners.due(), Reason::PushPull),
             Deadline::of(self.silent.release_at(), Reason::Reap),
         ])
     }
@@ -232,9 +242,13 @@ impl Recovery {
         }
     }
 
-    /// Returns the peer to fetch a full state from, if a fetch is due.
-    pub(crate) fn begin_due_fetch(&mut self, cx: &mut Context, table: &Table) -> Option<Peer> {
-        if cx.is_due(self.first_state.next_fetch()) { self.first_state.begin_fetch(cx, table) } else { None }
+    /// Returns the peers with which a push/pull is due.
+    pub(crate) fn begin_due_fetch(&mut self, cx: &mut Context, table: &Table) -> Vec<Peer> {
+        let mut peers = self.early_joiners.take_due(cx, table);
+        if cx.is_due(self.first_state.next_fetch()) {
+            peers.extend(self.first_state.begin_fetch(cx, table));
+        }
+        peers
     }
 
     /// `last_answer` is the time at which a peer last answered this node.

@@ -1,0 +1,69 @@
+//! The peers that have joined this node before it had the Lamport clocks of its cluster.
+//!
+//! Their clocks begin at 1, so older members drop their user events and queries. Gossip does not correct the clocks
+//! of a quiet cluster. This node therefore repeats the push/pull with them as soon as a state has advanced its own.
+
+use alloc::vec::Vec;
+use core::mem;
+
+use crate::serf::context::Context;
+use crate::serf::delivery::cutoff::Times;
+use crate::serf::lamport::LamportClock;
+use crate::serf::members::table::Table;
+use crate::serf::message::Exchange;
+use crate::swim::{Instant, Peer};
+use crate::wire::serf::PushPull;
+
+/// Most peers that are remembered. Further ones get the clocks with their periodic push/pulls.
+const PEERS_MAX: usize = 32;
+/// The clocks of a node that has received no user event and no query.
+const UNUSED: Times = Times { event: LamportClock::START.time(), query: LamportClock::START.time() };
+
+#[derive(Debug, Default)]
+pub(crate) struct EarlyJoiners {
+    peers: Vec<Peer>,
+    due: Option<Instant>,
+}
+
+impl EarlyJoiners {
+    /// Handles the state of a peer. `local` has the clocks of this node before the merge.
+    pub(crate) fn record_state(
+        &mut self,
+        cx: &Context,
+        table: &Table,
+        state: &PushPull<'_>,
+        exchange: Exchange,
+        local: Times,
+    ) {
+        if state.event_ltime > local.event || state.query_ltime > local.query {
+            self.due = (!self.peers.is_empty()).then(|| cx.now());
+        } else if local == UNUSED && exchange.is_join && !exchange.is_initiated {
+            // A state does not name its sender, but that of a new node lists few others.
+            let names = state.status_ltimes.iter().take(PEERS_MAX).map(|(name, _)| name);
+            for record in names.filter_map(|name| table.get(name)) {
+                let peer = record.to_peer();
+                if record.name() != cx.name() && self.peers.len() < PEERS_MAX && !self.peers.contains(&peer) {
+                    self.peers.push(peer);
+                }
+            }
+        } else if local != UNUSED && self.due.is_none() {
+            // Gossip has advanced the clocks, and has reached these peers too.
+            self.peers = Vec::new();
+        }
+    }
+
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.due
+    }
+
+    /// Returns the peers for a push/pull, if it is due.
+    pub(super) fn take_due(&mut self, cx: &Context, table: &Table) -> Vec<Peer> {
+        if !cx.is_due(self.due) {
+            return Vec::new();
+        }
+
+        let mut peers = mem::take(self).peers;
+        peers.retain(|peer| cx.is_alive() && table.is_present(peer.name()));
+        peers
+    }
+}
