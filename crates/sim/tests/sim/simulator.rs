@@ -316,7 +316,7 @@ fn scenarios_that_once_failed_break_no_rule() {
 /// Nodes joined a seed that had just restarted too, and an older member dropped their events or queries.
 #[test]
 fn scenarios_with_chains_of_joins_that_once_failed_break_no_rule() {
-    for seed in [24_001_211, 24_002_984, 25_001_828] {
+    for seed in [24_001_211, 24_002_984, 25_001_828, 30_006_452] {
         assert_eq!(run_scenario(&Scenario::draw(seed, 9), None).err(), None, "seed {seed}");
     }
 }

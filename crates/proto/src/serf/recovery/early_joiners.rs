@@ -5,6 +5,7 @@
 
 use alloc::vec::Vec;
 use core::mem;
+use core::time::Duration;
 
 use crate::serf::context::Context;
 use crate::serf::delivery::cutoff::Times;
@@ -16,12 +17,15 @@ use crate::wire::serf::PushPull;
 
 /// Most peers that are remembered. Further ones get the clocks with their periodic push/pulls.
 const PEERS_MAX: usize = 32;
+/// A peer counts as running for this time after its join. The cluster's state may still have its earlier leave.
+const RECENT: Duration = Duration::from_secs(60);
 /// The clocks of a node that has received no user event and no query.
 const UNUSED: Times = Times { event: LamportClock::START.time(), query: LamportClock::START.time() };
 
 #[derive(Debug, Default)]
 pub(crate) struct EarlyJoiners {
-    peers: Vec<Peer>,
+    /// Each with the time of its join.
+    peers: Vec<(Peer, Instant)>,
     due: Option<Instant>,
 }
 
@@ -42,8 +46,9 @@ impl EarlyJoiners {
             let names = state.status_ltimes.iter().take(PEERS_MAX).map(|(name, _)| name);
             for record in names.filter_map(|name| table.get(name)) {
                 let peer = record.to_peer();
-                if record.name() != cx.name() && self.peers.len() < PEERS_MAX && !self.peers.contains(&peer) {
-                    self.peers.push(peer);
+                self.peers.retain(|(other, _)| other.name != peer.name);
+                if record.name() != cx.name() && self.peers.len() < PEERS_MAX {
+                    self.peers.push((peer, cx.now()));
                 }
             }
         } else if local != UNUSED && self.due.is_none() {
@@ -63,7 +68,9 @@ impl EarlyJoiners {
         }
 
         let mut peers = mem::take(self).peers;
-        peers.retain(|peer| cx.is_alive() && table.is_present(peer.name()));
-        peers
+        peers.retain(|(peer, joined)| {
+            cx.is_alive() && (table.is_present(peer.name()) || cx.now().since(*joined) < RECENT)
+        });
+        peers.into_iter().map(|(peer, _)| peer).collect()
     }
 }
