@@ -1,5 +1,7 @@
 //! Reads Consul's definitions from JSON. Keys match in any case and with any underscores, and `null` is no value.
 
+mod check;
+
 use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
@@ -14,11 +16,6 @@ use crate::model::service::WEIGHT_DEFAULT;
 use crate::model::service::details::TaggedAddress;
 use crate::support::text::logged_name;
 
-/// The keys that select a kind of check that the agent cannot run.
-const OTHER_KINDS: [&str; 7] =
-    ["GRPC", "H2PING", "UDP", "OSService", "AliasService", "AliasNode", "TCPUseTLS"];
-/// The keys that run a command in a shell or in a container.
-const COMMAND_KINDS: [&str; 2] = ["Script", "DockerContainerID"];
 const NUMBER: &str = "a number from 0 to 65535, without quotes";
 
 /// Why a definition is not accepted, and what to do. No text quotes a value that may be secret.
@@ -82,7 +79,7 @@ pub(crate) fn service(value: Value, ignored: &mut Vec<String>) -> Result<ConsulS
     let mut checks = Vec::new();
     for (index, value) in written.into_iter().enumerate() {
         let mut object = Object::of("a check", value)?;
-        let mut check = check(&mut object)?;
+        let mut check = check::read(&mut object)?;
         object.finish(ignored);
 
         check.id = or_default(check.id, || default_check_id(&id, index, count));
@@ -110,7 +107,7 @@ pub(crate) fn service(value: Value, ignored: &mut Vec<String>) -> Result<ConsulS
 /// Reads a check that is registered alone. Also returns the ID of its service.
 pub(crate) fn check_of_service(value: Value) -> Result<(String, ConsulCheck), Rejection> {
     let mut object = Object::of("the check", value)?;
-    let mut check = check(&mut object)?;
+    let mut check = check::read(&mut object)?;
     if check.name.is_empty() {
         return Err(Rejection::NoName("the check"));
     }
@@ -171,40 +168,6 @@ fn tagged_addresses(
         object.finish(ignored);
     }
     Ok(addresses)
-}
-
-fn check(object: &mut Object) -> Result<ConsulCheck, Rejection> {
-    if let Some(key) = COMMAND_KINDS.into_iter().find(|key| object.has(key)) {
-        return Err(Rejection::Command(key));
-    }
-    if let Some(key) = OTHER_KINDS.into_iter().find(|key| object.has(key)) {
-        return Err(Unsupported::Kind(key).into());
-    }
-
-    let (id, check_id) = (object.text("ID")?, object.text("CheckID")?);
-    let mut args: Vec<String> = object.read("Args", "a list of texts")?;
-    args.extend(object.read::<Vec<String>>("ScriptArgs", "a list of texts")?);
-
-    Ok(ConsulCheck {
-        id: or_default(check_id, || id),
-        name: object.text("Name")?,
-        notes: object.text("Notes")?,
-        status: object.status()?.unwrap_or_default(),
-        http: object.text("HTTP")?,
-        method: object.text("Method")?,
-        header: object.read("Header", "an object whose values are lists of texts")?,
-        body: object.text("Body")?,
-        tls_server_name: object.text("TLSServerName")?,
-        tls_skip_verify: object.read("TLSSkipVerify", "true or false")?,
-        tcp: object.text("TCP")?,
-        args,
-        ttl: object.time("TTL")?,
-        interval: object.time("Interval")?,
-        timeout: object.time("Timeout")?,
-        deregister_critical_service_after: object.time("DeregisterCriticalServiceAfter")?,
-        success_before_passing: object.read("SuccessBeforePassing", "a number")?,
-        failures_before_critical: object.read("FailuresBeforeCritical", "a number")?,
-    })
 }
 
 fn or_default(text: String, default: impl FnOnce() -> String) -> String {
