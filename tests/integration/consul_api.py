@@ -1,49 +1,20 @@
 #!/usr/bin/env python3
 """Sends one script of requests to Consul and to Serfdom, and compares the answers. See README.md."""
 
-import json
+import importlib
+import os
 import re
 import shutil
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
-from typing import Any
+from pathlib import Path
 
-from consul_cluster import WEB_PORT, Agent, Answer, WebServer, start_cluster
-from harness import isolate, run, until
+from consul_cluster import WEB_PORT, WebServer, start_cluster
+from consul_script import Difference, Record, Script, compare, objects, replace
+from harness import isolate, until
 
 WEB = f"10.0.0.1:{WEB_PORT}"
-INDEXES = ["CreateIndex", "ModifyIndex"]
-UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
-Record = dict[str, Any]
-
-
-def objects(value: Any) -> Iterator[Record]:
-    """All objects in a document."""
-    if isinstance(value, dict):
-        yield value
-    if isinstance(value, dict | list):
-        for child in list(value.values() if isinstance(value, dict) else value):
-            yield from objects(child)
-
-
-def replace(record: Record, other: Record) -> None:
-    record.clear()
-    record.update(other)
-
-
-@dataclass
-class Difference:
-    """`erase` removes the difference from Consul's record and from ours. It may assert what we answer instead."""
-
-    reason: str
-    erase: Callable[[str, Record, Record], None]
-
-    @classmethod
-    def of(cls, erase: Callable[[str, Record, Record], None]) -> "Difference":
-        return cls(erase.__doc__ or "", erase)
-
 
 DIFFERENCES: list[Difference] = []
 
@@ -147,84 +118,6 @@ def refusals(request: str, consul: Record, ours: Record) -> None:
     if status := 400 if "filter=" in request else status:
         assert ours["status"] == status and ours["body"], f"{request}: {ours}"
         replace(consul, ours)
-
-
-class Script:
-    """Sends requests to the first agent, and records the answers."""
-
-    def __init__(self, agents: list[Agent]) -> None:
-        self.agents = agents
-        self.first, self.second = agents[:2]
-        self.records: list[tuple[str, Record]] = []
-
-    def send(self, method: str, path: str, body: object = None, agent: Agent | None = None) -> Answer:
-        answer = (agent or self.first).send(method, path, body)
-        shown = "" if body is None else f" {str(body)[:200]}"
-        self.records.append((f"{method} {re.sub(r'index=[0-9]+', 'index=N', path)}{shown}", record_of(answer)))
-        return answer
-
-    def get(self, *paths: str) -> None:
-        for path in paths:
-            self.send("GET", path)
-
-    def put(self, path: str, body: object = None, agent: Agent | None = None) -> None:
-        self.send("PUT", path, body, agent)
-
-    def register(self, service: object, agent: Agent | None = None) -> None:
-        self.put("agent/service/register", service, agent)
-
-    def note(self, fact: str, value: object) -> None:
-        self.records.append((fact, {"value": value}))
-
-    def dig(self, *questions: str) -> None:
-        for question in questions:
-            text = run(f"dig +tcp +time=10 +noall +comments +answer +authority +additional -p 8600 @{self.first.host} {question}")
-            record: Record = {"code": re.findall(r"status: (\w+)", text), "authoritative": " aa" in text}
-            for section, lines in re.findall(r";; (\w+) SECTION:\n((?:.+\n)+)", text):
-                # The data of an SOA record has a clock as its serial number.
-                record[section] = sorted(re.sub(r"SOA .*", "SOA", " ".join(line.split())) for line in lines.splitlines())
-            self.records.append((f"DNS {question}", record))
-
-    def settle(self, **statuses: str) -> None:
-        """Waits for these statuses of services on the first node, and until its catalog has all local state of both agents."""
-        for service, status in statuses.items():
-            until(f"the check of {service}", lambda it=service: self.first.get("agent/checks")[f"service:{it}"]["Status"], status)
-        for agent in self.agents:
-            until(f"the catalog entries of {agent.label}", lambda it=agent: self.missing_in_catalog(it), set())
-
-    def missing_in_catalog(self, agent: Agent) -> set[tuple[object, ...]]:
-        def summary(services: Record, checks: list[Record]) -> set[tuple[object, ...]]:
-            entries = {(id, it["Port"], *(it["Tags"] or [])) for id, it in services.items() if id != "consul"}
-            return entries | {(it["CheckID"], it["Status"]) for it in checks if it["CheckID"] != "serfHealth"}
-
-        local = summary(agent.get("agent/services"), agent.get("agent/checks").values())
-        return local ^ summary(self.first.get(f"catalog/node/{agent.name}")["Services"], self.first.get(f"health/node/{agent.name}"))
-
-    def index(self, path: str) -> int:
-        return self.first.send("GET", path).index
-
-
-def record_of(answer: Answer) -> Record:
-    """The answer without the values of indexes and node IDs."""
-    is_json = answer.headers.get_content_type() == "application/json" and answer.text
-    body = json.loads(answer.text) if is_json else answer.text
-    for each in objects(body):
-        each.update({name: type(each[name]).__name__ for name in INDEXES if name in each})
-        each.update({name: "a UUID" for name in ["ID", "NodeID"] if UUID.fullmatch(str(each.get(name)))})
-        each.update({name: "a hash" for name in ["ContentHash"] if name in each})
-
-    # Consul takes these lists from hash tables.
-    if isinstance(body, list) and all(isinstance(each, dict) and "Addr" in each for each in body):
-        body.sort(key=lambda member: member["Name"])
-    if isinstance(body, dict) and all(isinstance(tags, list) for tags in body.values()):
-        body = {name: sorted(tags) for name, tags in body.items()}
-
-    record = {"status": answer.status, "body": body}
-    if answer.status in (200, 404):
-        record["index"] = "X-Consul-Index" in answer.headers and answer.index > 0
-        record["leader"] = answer.headers["X-Consul-KnownLeader"]
-        record["contact"] = "X-Consul-LastContact" in answer.headers
-    return record
 
 
 def empty_cluster(s: Script) -> None:
@@ -425,46 +318,31 @@ def failed_member(s: Script) -> None:
     s.dig("db.service.consul SRV", "n2.node.consul A")
 
 
-def play(program: str) -> list[tuple[str, Record]]:
+PARTS = [empty_cluster, catalog, dns, statuses_and_maintenance, registration_forms, checks_that_the_agent_runs,
+         values, indexes, blocking, bad_input, refused, failed_member]
+
+
+def play(program: str, parts: list[Callable[[Script], None]]) -> list[tuple[str, Record]]:
     script = Script(start_cluster(program, 2))
-    for part in [empty_cluster, catalog, dns, statuses_and_maintenance, registration_forms, checks_that_the_agent_runs,
-                 values, indexes, blocking, bad_input, refused, failed_member]:
+    for part in parts:
         part(script)
-    script.first.kill()
+    for agent in script.agents:
+        agent.kill()
+        shutil.rmtree(agent.label)
     return script.records
-
-
-def unequal(consul: Any, ours: Any, path: str = "") -> Iterator[str]:
-    """The places at which two documents differ."""
-    if isinstance(consul, dict) and isinstance(ours, dict):
-        for key in consul | ours:
-            yield from unequal(consul.get(key, "(absent)"), ours.get(key, "(absent)"), f"{path}.{key}")
-    elif isinstance(consul, list) and isinstance(ours, list) and len(consul) == len(ours):
-        for position, pair in enumerate(zip(consul, ours)):
-            yield from unequal(*pair, f"{path}[{position}]")
-    elif json.dumps(consul) != json.dumps(ours):
-        yield f"{path}: Consul {json.dumps(consul)[:300]}, Serfdom {json.dumps(ours)[:300]}"
-
-
-def compare(reference: list[tuple[str, Record]], subject: list[tuple[str, Record]], differences: list[Difference]) -> None:
-    faults = []
-    unused = {each.reason for each in differences}
-    for (request, consul), (_, ours) in zip(reference, subject, strict=True):
-        for each in differences:
-            before = set(unequal(consul, ours))
-            each.erase(request, consul, ours)
-            if before - set(unequal(consul, ours)):
-                unused.discard(each.reason)
-        faults += [f"{request}\n    {place}" for place in unequal(consul, ours)]
-
-    assert not faults, "the answers differ:\n" + "\n".join(faults)
-    assert not unused, f"these differences do not occur; remove them: {unused}"
-    print(f"ok: {len(reference)} answers are equal, apart from these differences:", *(each.reason for each in differences), sep="\n- ")
 
 
 def test(serf: str) -> None:
     WebServer(1)
-    compare(play(shutil.which("consul")), play(serf), DIFFERENCES)
+    consul = shutil.which("consul")
+    names = ["basics", *sorted(path.stem for path in Path(__file__).with_name("consul_parts").glob("[a-z]*.py"))]
+    for name in os.environ.get("PART", "").split() or names:
+        print(f"== {name}")
+        if name == "basics":
+            compare(play(consul, PARTS), play(serf, PARTS), DIFFERENCES)
+        else:
+            module = importlib.import_module(f"consul_parts.{name}")
+            compare(play(consul, module.PARTS), play(serf, module.PARTS), module.DIFFERENCES, DIFFERENCES)
 
 
 if __name__ == "__main__":

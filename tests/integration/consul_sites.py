@@ -6,21 +6,23 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 
 from consul_api import (
-    Difference,
-    Record,
-    Script,
-    compare,
     empty_metadata,
     member_tags,
     no_additional_metadata,
     no_servers,
-    objects,
     own_sentences,
     protocol_version,
+)
+from consul_cluster import GOSSIP_PORT, Agent
+from consul_script import (
+    Difference,
+    Record,
+    Script,
+    compare,
+    objects,
     record_of,
     replace,
 )
-from consul_cluster import GOSSIP_PORT, Agent
 from harness import isolate, until
 
 # The numbers of the nodes in each site. The first one is Consul's server.
