@@ -45,6 +45,13 @@ pub(crate) enum Kind {
         first_status: CheckStatus,
         on_registration: OnRegistration,
     },
+    /// The check has the status of another service or node.
+    Alias {
+        /// The name of a member. It is empty for this node.
+        node: String,
+        /// The ID of a service of that node. If it is empty, only the node counts.
+        service: String,
+    },
 }
 
 /// What a registration of its service does to a check that takes reports.
@@ -57,11 +64,11 @@ pub(crate) enum OnRegistration {
 }
 
 impl ServiceCheck {
-    /// `None` for a check that takes reports.
+    /// `None` for a check that makes no attempts.
     pub(crate) fn attempts(&self) -> Option<&Check> {
         match &self.kind {
             Kind::Attempts { check, .. } => Some(check),
-            Kind::Reports { .. } => None,
+            Kind::Reports { .. } | Kind::Alias { .. } => None,
         }
     }
 

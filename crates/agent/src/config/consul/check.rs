@@ -66,6 +66,10 @@ pub(crate) struct ConsulCheck {
     /// A program and its arguments.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) args: Vec<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) alias_node: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) alias_service: String,
     #[serde(with = "duration_text", skip_serializing_if = "is_unset")]
     pub(crate) ttl: GoDuration,
     #[serde(with = "duration_text", skip_serializing_if = "is_unset")]
@@ -156,6 +160,8 @@ impl ConsulCheck {
         let is_set =
             [!self.http.is_empty(), !self.tcp.is_empty(), !self.args.is_empty(), !is_unset(&self.ttl)];
         let (name, kind) = match is_set {
+            [false, false, false, false] if self.is_alias() => ("alias", self.alias()),
+            _ if self.is_alias() => return Err(InvalidConsulCheck::Kind),
             [true, false, false, false] => ("http", self.attempts(self.request()?, TIMEOUT_DEFAULT)?),
             [false, true, false, false] => ("tcp", self.attempts(self.connection()?, TIMEOUT_DEFAULT)?),
             [false, false, true, false] => {
@@ -181,6 +187,14 @@ impl ConsulCheck {
             return Err(InvalidConsulCheck::ReservedId);
         }
         Ok(())
+    }
+
+    fn is_alias(&self) -> bool {
+        !self.alias_node.is_empty() || !self.alias_service.is_empty()
+    }
+
+    fn alias(&self) -> Kind {
+        Kind::Alias { node: self.alias_node.clone(), service: self.alias_service.clone() }
     }
 
     fn reports(&self) -> Result<Kind, InvalidConsulCheck> {

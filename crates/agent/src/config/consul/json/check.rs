@@ -4,8 +4,7 @@ use super::{Object, Rejection, Unsupported, or_default};
 use crate::config::consul::check::ConsulCheck;
 
 /// The keys that select a kind of check that the agent cannot run.
-const OTHER_KINDS: [&str; 7] =
-    ["GRPC", "H2PING", "UDP", "OSService", "AliasService", "AliasNode", "TCPUseTLS"];
+const OTHER_KINDS: [&str; 5] = ["GRPC", "H2PING", "UDP", "OSService", "TCPUseTLS"];
 /// The keys that run a command in a shell or in a container.
 const COMMAND_KINDS: [&str; 2] = ["Script", "DockerContainerID"];
 
@@ -34,6 +33,8 @@ pub(super) fn read(object: &mut Object) -> Result<ConsulCheck, Rejection> {
         tls_skip_verify: object.read("TLSSkipVerify", "true or false")?,
         tcp: object.text("TCP")?,
         args,
+        alias_node: object.text("AliasNode")?,
+        alias_service: object.text("AliasService")?,
         ttl: object.time("TTL")?,
         interval: object.time("Interval")?,
         timeout: object.time("Timeout")?,

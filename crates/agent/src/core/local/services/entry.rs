@@ -201,6 +201,7 @@ impl RunningCheck {
             Kind::Attempts { first_status: None, .. } => State::without_result(is_failing),
             Kind::Attempts { first_status: Some(status), .. } => State::initial(status),
             Kind::Reports { first_status, .. } => State::of(&Outcome::new(first_status, "")),
+            Kind::Alias { .. } => State::without_result(true),
         };
 
         let mut running = Self {
@@ -243,7 +244,7 @@ impl RunningCheck {
     pub(super) fn ttl(&self) -> Option<Duration> {
         match self.check.kind {
             Kind::Reports { ttl, .. } => Some(ttl),
-            Kind::Attempts { .. } => None,
+            Kind::Attempts { .. } | Kind::Alias { .. } => None,
         }
     }
 
@@ -319,10 +320,10 @@ impl RunningCheck {
                 self.next_attempt = Some(now + check.every);
                 self.state.record_outcome(check, &outcome)
             }
-            Kind::Reports { ttl, .. } => {
+            Kind::Reports { .. } | Kind::Alias { .. } => {
                 let before = self.state.status();
                 self.state = State::of(&outcome);
-                self.expires_at = Some(now + *ttl);
+                self.expires_at = self.ttl().map(|ttl| now + ttl);
                 outcome.status != before
             }
         };
