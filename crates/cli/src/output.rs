@@ -91,6 +91,15 @@ pub(crate) fn error_line(text: &str) {
     let _ = io::stderr().write_all(format!("{text}\n").as_bytes());
 }
 
+/// A line for the log of a command that runs until interrupted.
+pub(crate) fn with_time(text: &str) -> String {
+    format!("{} {text}", chrono::Local::now().format("%Y/%m/%d %H:%M:%S"))
+}
+
+pub(crate) fn log_error(text: &str) {
+    error_line(&with_time(text));
+}
+
 /// Prints a note if standard error is a terminal. Scripts may compare standard error, so they get none.
 pub(crate) fn note(text: &str) {
     if io::stderr().is_terminal() {

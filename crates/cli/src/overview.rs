@@ -30,6 +30,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
         "Publish services",
         &[
             ("services", "List, watch and register services"),
+            ("containers", "Register the containers of Docker or Podman by their labels"),
             ("drain", "Take a member or a service out of service, or put it back"),
             ("render", "Write a file from a template, and keep it current"),
             ("inventory", "Print the members as an inventory for Ansible"),

@@ -6,6 +6,7 @@ mod catalog;
 mod checks;
 mod completion;
 mod connect;
+mod containers;
 mod doctor;
 mod drain;
 mod event;
@@ -60,6 +61,7 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &agent::COMMAND,
     &checks::COMMAND,
     &completion::COMMAND,
+    &containers::COMMAND,
     &doctor::COMMAND,
     &drain::COMMAND,
     &event::COMMAND,

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use super::catalog::{request_catalog, require_complete};
 use super::*;
+use crate::output::{log_error, with_time};
 
 pub(crate) const COMMAND: Command = Command {
     name: "render",
@@ -123,14 +124,6 @@ fn load(flags: &Flags) -> Result<Template> {
     let template = settings.load().map_err(failed("Error"))?;
     template.source_error().map_or(Ok(()), Err).map_err(failed("Error"))?;
     Ok(template)
-}
-
-fn with_time(text: &str) -> String {
-    format!("{} {text}", chrono::Local::now().format("%Y/%m/%d %H:%M:%S"))
-}
-
-fn log_error(text: &str) {
-    error_line(&with_time(text));
 }
 
 const STATE_ERROR: &str = "Error retrieving services and values";

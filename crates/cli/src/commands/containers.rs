@@ -1,0 +1,188 @@
+//! `serf containers`: registers the labelled containers of Docker or Podman as services of the agent's node.
+//!
+//! `follower` keeps an `inventory` of the containers from the `engine`. `plan` turns it into services by their `labels`,
+//! and `registrar` sends the difference to the agent. The two sides never wait for each other.
+
+#[cfg(test)]
+mod arbitrary;
+mod container;
+mod engine;
+mod follower;
+mod inventory;
+mod labels;
+mod plan;
+mod problems;
+mod registrar;
+#[cfg(test)]
+mod tests;
+
+use std::net::{IpAddr, SocketAddr};
+
+use serfdom_agent::command_line::{SignalKind, listen_for};
+use serfdom_client::remote::{CallError, health, members};
+use tokio::sync::watch;
+
+use self::engine::Engine;
+use self::inventory::Inventory;
+use self::plan::{Plan, Wanted};
+use self::problems::Problems;
+use self::registrar::Registrar;
+use super::*;
+
+pub(crate) const COMMAND: Command = Command {
+    name: "containers",
+    synopsis: "Register the containers of Docker or Podman",
+    about: "Register the labelled containers of this machine as services of the agent, and remove them when they end. \
+        The command runs until interrupted.\n\
+        A container counts if it has a label that begins with SERVICE_ or traefik. Each published port is a service. \
+        SERVICE_NAME, SERVICE_TAGS and SERVICE_CHECK_HTTP describe it, and SERVICE_PORT selects one port. \
+        SERVICE_80_NAME applies only to port 80 of the container. The labels of Traefik become tags.\n\
+        A container is registered when it runs and its HEALTHCHECK passes. It is out of service while it is unhealthy, \
+        paused or stopping. The services stay while the engine, the agent or this command restarts.",
+    #[rustfmt::skip]
+    flags: &[
+        Flag::text("engine", "PATH").or("/var/run/docker.sock").env("DOCKER_HOST")
+            .help("Connect to Docker or Podman at this Unix socket."),
+        Flag::duration("ttl").or("1m")
+            .help("Keep the services available for at most this long after the command has ended. The agent removes \
+                them after five times as long."),
+        Flag::switch("dry").help("Print the services of the containers and exit. Register nothing."),
+        FORMAT,
+    ],
+    document: r#"{"services": [{"container": "shop-1", "state": "ready", "service": {"name": "shop", "port": 32768,
+        "id": "shop-1:8080", "weight": 1, "tags": ["traefik.enable=true"]}}]}"#,
+    output: "Only -dry prints JSON. Without -dry, the command prints one line for each change. Errors go to standard \
+        error.",
+    failure: "The agent was not reached at the start. With -dry: also if the engine was not reached, or a container \
+        cannot be registered.",
+    examples: &[
+        ("serf containers -dry", "Show what the labels mean."),
+        ("serf containers -engine=/run/podman/podman.sock", "Follow the containers of Podman."),
+    ],
+    run: |flags, out| block_on(run(flags, out)).map_err(Failure::on_stderr),
+    ..Command::PLAIN
+};
+
+/// Time between two comparisons with the agent while no container changes, and between attempts to reach it.
+const AGENT_INTERVAL: Duration = Duration::from_millis(500);
+/// The shortest `-ttl` leaves room for a late report.
+const TTL_MIN: Duration = Duration::from_secs(2);
+const TTL_MAX: Duration = Duration::from_secs(24 * 3600);
+
+async fn run(flags: &Flags, out: &mut Output) -> Result {
+    if !flags.arguments.is_empty() {
+        return Err(Failure::Usage("The command takes no arguments. Labels select the containers.".into()));
+    }
+    if out.is_json && !flags.is_on("dry") {
+        return Err(Failure::Usage("-format=json needs -dry.".into()));
+    }
+    let ttl = flags.duration("ttl");
+    if !(TTL_MIN..=TTL_MAX).contains(&ttl.to_std()) {
+        let [min, max] = [TTL_MIN, TTL_MAX].map(GoDuration::from);
+        return Err(format!("Error: -ttl is {ttl}; set a time from {min} to {max}").into());
+    }
+
+    let engine = Engine::new(&flags.text("engine")).map_err(failed("Error"))?;
+    let agent = connect(flags).await?;
+    let node = node_address(&agent).await?;
+    if flags.is_on("dry") {
+        return print_plan(&engine, node, out).await;
+    }
+
+    let (sender, inventory) = watch::channel(Inventory::default());
+    let registrar = Registrar::new(engine.socket(), ttl.to_std());
+    let watcher =
+        Watcher { inventory, registrar, label_problems: Problems::default(), outage: Problems::default() };
+
+    // The services outlive the command, so that its restart costs no request.
+    let mut terminate = listen_for(SignalKind::Terminate).map_err(failed("Error waiting for signals"))?;
+    tokio::select! {
+        result = interruptible(watcher.run(agent, flags, out), Failure::Exit(0)) => result,
+        never = follower::follow(&engine, &sender) => match never {},
+        _ = terminate.recv() => Ok(()),
+    }
+}
+
+/// The address of the agent's member. It fails for an agent that cannot have services.
+async fn node_address(agent: &Client) -> Result<IpAddr> {
+    const CONTEXT: &str = "Error querying agent";
+
+    let request = async {
+        if let Err(error @ CallError::Unsupported) = health::of_member(agent, None).await {
+            return Err(failed(CONTEXT)(error));
+        }
+        let name = node_name(agent).await?;
+        let all = agent.members().await.map_err(failed(CONTEXT))?;
+
+        let own = all.iter().find(|member| member.name == name).map(members::address);
+        let address: SocketAddr = own.unwrap_or_default().parse().map_err(failed(CONTEXT))?;
+        Ok(address.ip())
+    };
+    timeout(TIMEOUT, request).await.map_err(|_| format!("{CONTEXT}: no response in {TIMEOUT:?}"))?
+}
+
+async fn print_plan(engine: &Engine, node: IpAddr, out: &mut Output) -> Result {
+    let inventory = follower::read_once(engine).await.map_err(failed("Error listing the containers"))?;
+    let plan = Plan::new(&inventory, node);
+
+    let row = |wanted: &Wanted| {
+        let Wanted { container, state, service, endpoint } = wanted;
+        let tags = service.tags.join(",");
+        let cells = [container, &service.name, &service.id, &endpoint.to_string(), &state.to_string(), &tags];
+        Vec::from(cells.map(Cell::from))
+    };
+    let document = |Wanted { container, state, service, .. }: &Wanted| json!({"container": container, "state": state.to_string(), "service": service});
+    let rows: Vec<_> = plan.services.values().map(row).collect();
+    let documents: Vec<_> = plan.services.values().map(document).collect();
+
+    if out.is_json || !rows.is_empty() {
+        let text = table(&["CONTAINER", "SERVICE", "ID", "ENDPOINT", "STATE", "TAGS"], &rows, out);
+        out.report(trimmed(&text), &json!({"services": documents}));
+    } else if plan.errors.is_empty() {
+        note("no running container has a label such as SERVICE_NAME=web or traefik.enable=true.");
+    }
+
+    plan.problems().for_each(|problem| error_line(&escape_control(problem)));
+    exit_code(plan.errors.is_empty())
+}
+
+/// The side of the command that faces the agent.
+struct Watcher {
+    inventory: watch::Receiver<Inventory>,
+    registrar: Registrar,
+    label_problems: Problems,
+    outage: Problems,
+}
+
+impl Watcher {
+    async fn run(mut self, agent: Client, flags: &Flags, out: &mut Output) -> Result {
+        let mut connection = Ok(agent);
+        loop {
+            let result = async { self.serve(&connection?, out).await }.await;
+            if let Err(Failure::Message(error)) = result {
+                self.outage.set([format!("waiting for the agent: {error}")]);
+            }
+
+            sleep(AGENT_INTERVAL).await;
+            connection = reconnect(flags).await;
+        }
+    }
+
+    /// Keeps the services of the agent current until the connection fails.
+    async fn serve(&mut self, agent: &Client, out: &mut Output) -> Result {
+        let node = node_address(agent).await?;
+        loop {
+            let plan = Plan::new(&self.inventory.borrow_and_update(), node);
+            self.label_problems.set(plan.problems());
+
+            loop {
+                self.registrar.apply(agent, &plan, out).await.map_err(|error| error.to_string())?;
+                self.outage.end("connected to the agent again");
+
+                if timeout(AGENT_INTERVAL, self.inventory.changed()).await.is_ok() {
+                    break;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The labelled containers of the engine, and the signals that they have received.
+
+use std::collections::BTreeMap;
+
+use chrono::{DateTime, TimeDelta, Utc};
+
+use super::container::{Container, SIGKILL, State};
+use super::labels::is_labelled;
+
+/// A container that still runs this long after the signal to stop has ignored it, and returns into service.
+pub(super) const STOP_MAX: TimeDelta = TimeDelta::minutes(10);
+
+#[derive(Default)]
+pub(super) struct Inventory {
+    /// By ID.
+    containers: BTreeMap<String, Container>,
+    /// For each ID, the last time of each signal. Docker lists a container as running while it stops.
+    signals: BTreeMap<String, BTreeMap<u8, DateTime<Utc>>>,
+    /// Whether all containers of one list have been inspected.
+    pub(super) is_complete: bool,
+}
+
+/// A labelled container that has a process.
+pub(super) struct Entry<'a> {
+    pub(super) id: &'a str,
+    pub(super) container: &'a Container,
+    pub(super) state: State,
+    pub(super) started_at: DateTime<Utc>,
+}
+
+impl Inventory {
+    /// Records the result of an inspection. Returns whether it is a change.
+    pub(super) fn update(&mut self, id: &str, found: Option<Container>) -> bool {
+        match found.filter(|it| it.state().is_some() && is_labelled(&it.config.labels)) {
+            Some(container) => self.containers.insert(id.to_owned(), container.clone()) != Some(container),
+            None => self.containers.remove(id).is_some(),
+        }
+    }
+
+    /// Returns whether the container is in the inventory.
+    pub(super) fn record_signal(&mut self, id: &str, signal: u8, time: DateTime<Utc>) -> bool {
+        self.signals.entry(id.to_owned()).or_default().insert(signal, time);
+        self.containers.contains_key(id)
+    }
+
+    pub(super) fn forget_old_signals(&mut self, now: DateTime<Utc>) {
+        self.signals.retain(|_, signals| {
+            signals.retain(|_, time| (now - *time).abs() < STOP_MAX);
+            !signals.is_empty()
+        });
+    }
+
+    pub(super) fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
+        self.containers.iter().filter_map(|(id, container)| {
+            let started_at =
+                DateTime::parse_from_rfc3339(container.started_at()).unwrap_or_default().to_utc();
+
+            // A signal before the start was meant for an earlier process.
+            let is_stopping = self.signals.get(id).into_iter().flatten().any(|(signal, time)| {
+                *time > started_at && [SIGKILL, container.stop_signal()].contains(signal)
+            });
+            let state = if is_stopping { State::Stopping } else { container.state()? };
+            Some(Entry { id, container, state, started_at })
+        })
+    }
+}

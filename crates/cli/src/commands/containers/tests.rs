@@ -1,0 +1,208 @@
+use chrono::DateTime;
+use proptest::prelude::{ProptestConfig, proptest};
+use proptest::test_runner::RngSeed;
+use serde_json::{Value, json};
+use serfdom_agent::remote::services::validate;
+
+use super::arbitrary::{self, NODE, container, document};
+use super::container::State;
+use super::inventory::{Inventory, STOP_MAX};
+use super::labels::{LABELS_MAX, Parsed, SERVICES_MAX, parse};
+use super::plan::Plan;
+
+const ONE: &str = "80=0.0.0.0:3000";
+const TWO: &str = "80=0.0.0.0:3000 443=0.0.0.0:3001";
+const TRAEFIK_PORT: &str = "traefik.http.services.a.loadBalancer.server.port";
+
+fn parsed(labels: &str, ports: &str) -> Result<Parsed, String> {
+    parse(&container(document(labels, ports)), NODE, validate).map_err(|error| error.to_string())
+}
+
+fn inventory(documents: &[Value]) -> Inventory {
+    let mut inventory = Inventory::default();
+    for (id, document) in documents.iter().enumerate() {
+        inventory.update(&id.to_string(), Some(container(document.clone())));
+    }
+    inventory
+}
+
+/// Each service as `NAME ID ENDPOINT`, and then the problems.
+fn planned(documents: &[Value], node: &str) -> String {
+    let plan = Plan::new(&inventory(documents), node.parse().expect("an address"));
+    let services = plan.services.iter().map(|(id, it)| format!("{} {id} {}", it.service.name, it.endpoint));
+    Vec::from_iter(services.chain(plan.problems())).join(", ")
+}
+
+#[test]
+fn labels_select_names_and_ports() {
+    let compose = "traefik.enable=true\ncom.docker.compose.service=app\ncom.docker.compose.project=blog";
+    for (labels, ports, wanted) in [
+        ("maintainer=a", ONE, ""),
+        ("traefik.enable=false\ntraefik.a=b", ONE, ""),
+        ("SERVICE_NAME=a b\nSERVICE_IGNORE=true", "", ""),
+        ("SERVICE_NAME=web\nSERVICE_ID=", ONE, "web shop-1:80 10.0.0.1:3000"),
+        ("SERVICE_ID=a", ONE, "shop-v2 a 10.0.0.1:3000"),
+        (
+            "SERVICE_NAME=web\nSERVICE_443_NAME=tls",
+            TWO,
+            "tls shop-1:443 10.0.0.1:3001, web-80 shop-1:80 10.0.0.1:3000",
+        ),
+        ("SERVICE_NAME=web\nSERVICE_443_IGNORE=1", TWO, "web-80 shop-1:80 10.0.0.1:3000"),
+        ("SERVICE_NAME=web\nSERVICE_PORT=443", TWO, "web shop-1:443 10.0.0.1:3001"),
+        (
+            "SERVICE_53_NAME=dns",
+            "53/tcp=:1 53/udp=:2",
+            "dns shop-1:53 10.0.0.1:1, dns shop-1:53:udp 10.0.0.1:2",
+        ),
+        ("SERVICE_NAME=web", "80/tcp", "web shop-1:80 10.0.0.1:80"),
+        ("SERVICE_NAME=web\nSERVICE_PORT=81", "80/tcp", "web shop-1:81 10.0.0.1:81"),
+        ("SERVICE_80_NAME=web\nSERVICE_ADDRESS=fd00::9", "", "web shop-1:80 [fd00::9]:80"),
+        ("traefik.enable=true", TWO, "shop-1 shop-1:80 10.0.0.1:3000"),
+        (&format!("{TRAEFIK_PORT}=443"), TWO, "shop-1 shop-1:443 10.0.0.1:3001"),
+        (compose, ONE, "app-blog shop-1:80 10.0.0.1:3000"),
+    ] {
+        assert_eq!(planned(&[document(labels, ports)], "10.0.0.1"), wanted, "{labels}");
+    }
+}
+
+#[test]
+fn endpoint_is_one_that_other_machines_reach() {
+    for (ports, node, wanted) in [
+        ("80=:::1 80=0.0.0.0:2", "10.0.0.1", " 10.0.0.1:2"),
+        ("80=0.0.0.0:2 80=:::1", "fd00::1", " [fd00::1]:1"),
+        ("80=127.0.0.1:1 80=10.9.9.9:2", "10.0.0.1", " 10.9.9.9:2"),
+        ("80=127.0.0.1:1", "127.0.0.2", " 127.0.0.1:1"),
+        ("80=127.0.0.1:1", "10.0.0.1", "not registered: port 80 is published only on 127.0.0.1"),
+        ("80=::1:1", "fd00::1", "not registered: port 80 is published only on ::1"),
+        ("80=0.0.0.0:1", "fd00::1", "not registered: port 80 is published only on 0.0.0.0"),
+        ("80=:1 81=127.0.0.1:2", "10.0.0.1", " 10.0.0.1:1, container 'shop-1': port 81 is published only"),
+    ] {
+        let found = planned(&[document("SERVICE_NAME=web", ports)], node);
+        assert!(found.contains(wanted), "{ports}: {found}");
+    }
+}
+
+#[test]
+fn labels_become_tags_metadata_and_checks() {
+    let labels = "SERVICE_TAGS=a, b\\,c,,\nSERVICE_TEAM=x\nSERVICE_80_TEAM=y\nSERVICE_WEIGHT=3\nSERVICE_CHECK_HTTPS=/up\n\
+        SERVICE_CHECK_TCP=true\nSERVICE_CHECK_INTERVAL=2s\nSERVICE_CHECK_TLS_SKIP_VERIFY=true\n\
+        SERVICE_CHECK_DEREGISTER_AFTER=1m\nSERVICE_3000_NAME=host-port";
+    let Parsed { services, warnings } = parsed(labels, ONE).expect("valid");
+    let service = &services[0];
+    assert_eq!(json!([service.tags, service.meta, service.weight]), json!([["a", "b,c"], {"team": "y"}, 3]));
+
+    let [https, tcp] = &service.checks[..] else { panic!("{service:?}") };
+    assert_eq!((&*https.http, https.tls_skip_verify), ("https://10.0.0.1:3000/up", true));
+    assert_eq!((&*tcp.tcp, &*tcp.every.to_string()), ("10.0.0.1:3000", "2s"));
+    assert_eq!(warnings.iter().filter(|warning| warning.contains("has no effect")).count(), 2);
+}
+
+#[test]
+fn one_service_gets_the_labels_of_traefik_with_the_published_port() {
+    let mut document = document(&format!("SERVICE_NAME=web\n{TRAEFIK_PORT}=443"), TWO);
+    document["Config"]["Labels"]["traefik.http.routers.a.rule"] = "Host(`a`) ||\n  Host(`b`)\n".into();
+
+    let services = parse(&container(document), NODE, validate).expect("valid").services;
+    assert!(services[0].tags.is_empty());
+    assert_eq!(
+        services[1].tags,
+        ["traefik.http.routers.a.rule=Host(`a`) || Host(`b`)", &format!("{TRAEFIK_PORT}=3001")]
+    );
+}
+
+#[test]
+fn error_names_the_label_and_the_remedy() {
+    for (label, remedy) in [
+        ("SERVICE_NAME=my shop", "letters, digits"),
+        ("SERVICE_ID=a", "SERVICE_80_ID"),
+        ("SERVICE_80_ID=shop-1:443", "several ports"),
+        ("SERVICE_PORT=http", "from 1 to 65535"),
+        ("SERVICE_PORT=81", "add -p 81"),
+        ("SERVICE_70000_NAME=a", "SERVICE_80_NAME"),
+        ("SERVICE_=a", "SERVICE_NAME"),
+        ("SERVICE_WEIGHT=0", "from 1 to 65535"),
+        ("SERVICE_ADDRESS=0.0.0.0", "IP address"),
+        ("SERVICE_TAGS=a\u{1b}b", "control character"),
+        ("traefik.a=a\u{1b}b", "control character"),
+        ("SERVICE_CHECK_HTTP=@example.com/", "/health"),
+        ("SERVICE_CHECK_INTERVAL=5", "such as 5s"),
+        ("SERVICE_CHECK_SCRIPT=true", "HEALTHCHECK"),
+        (&format!("{TRAEFIK_PORT}=81"), "add -p 81"),
+    ] {
+        let error = parsed(label, TWO).expect_err(label);
+        assert!(error.starts_with(&format!("label {label:?}: ")) && error.contains(remedy), "{error}");
+    }
+}
+
+#[test]
+fn labels_and_ports_are_limited() {
+    let labels = |size: usize| format!("SERVICE_A={}", "a".repeat(size - "SERVICE_A".len()));
+    assert!(parsed(&labels(LABELS_MAX), ONE).is_ok());
+    assert!(parsed(&labels(LABELS_MAX + 1), ONE).is_err_and(|error| error.contains("the limit is 32768")));
+
+    let ports = |count: usize| Vec::from_iter((1..=count).map(|port| port.to_string())).join(" ");
+    assert!(parsed("SERVICE_NAME=a", &ports(SERVICES_MAX)).is_ok());
+    assert!(parsed("SERVICE_PORT=1", &ports(SERVICES_MAX + 1)).is_ok());
+    assert!(
+        parsed("SERVICE_NAME=a", &ports(SERVICES_MAX + 1))
+            .is_err_and(|error| error.contains("the limit is 256"))
+    );
+}
+
+#[test]
+fn older_container_keeps_a_shared_id() {
+    let mut newer = document("SERVICE_ID=a", "80=:1");
+    newer["Name"] = "/shop-2".into();
+    newer["State"]["StartedAt"] = "1970-01-01T00:02:00Z".into();
+
+    let found = planned(&[newer, document("SERVICE_ID=a", ONE)], "10.0.0.1");
+    assert!(found.starts_with("shop-v2 a 10.0.0.1:3000, container 'shop-2' is not registered"), "{found}");
+}
+
+#[test]
+fn only_a_recent_signal_to_stop_this_process_takes_a_container_out() {
+    for (stop_signal, signal, second, wanted) in [
+        ("", 15, 61, State::Stopping),
+        ("", 15, 59, State::Ready),
+        ("", 1, 61, State::Ready),
+        ("", 28, 61, State::Ready),
+        ("SIGWINCH", 28, 61, State::Stopping),
+        ("quit", 3, 61, State::Stopping),
+        ("3", 9, 61, State::Stopping),
+        ("SIGRTMIN+3", 37, 61, State::Stopping),
+    ] {
+        let mut document = document("SERVICE_NAME=a", ONE);
+        document["Config"]["StopSignal"] = stop_signal.into();
+        let mut inventory = inventory(&[document]);
+        let time = DateTime::from_timestamp(second, 0).expect("in range");
+        inventory.record_signal("0", signal, time);
+
+        for (now, wanted) in [(time, wanted), (time + STOP_MAX, State::Ready)] {
+            inventory.forget_old_signals(now);
+            assert_eq!(
+                inventory.entries().next().map(|entry| entry.state),
+                Some(wanted),
+                "{stop_signal} {signal}"
+            );
+        }
+    }
+}
+
+const LABELS: &str = "((SERVICE_(8[01]_|0_)?(NAME|ID|TAGS|PORT|ADDRESS|WEIGHT|IGNORE|CHECK_(HTTPS?|TCP|GRPC|INTERVAL)|.{0,3})\
+    |traefik\\.(enable|udp\\.loadbalancer\\.server\\.port|.{0,3}))=(8[01]|true|2s|::1|shop-1:81|/[a/@,\\\\]{0,4}|.{0,6})\n){1,4}";
+const PORTS: &str = "(8[01](/udp)?(=(|::|0\\.0\\.0\\.0|127\\.0\\.0\\.1|fd00::1):[0-9]{1,5})? ){0,3}";
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 500, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn any_labels_give_valid_services_or_one_line_of_error(labels in LABELS, ports in PORTS) {
+        arbitrary::check(&labels, &ports, validate);
+    }
+
+    #[test]
+    fn tags_with_escaped_commas_arrive_unchanged(tags in proptest::collection::vec("[a-zé,=`]{1,6}", 1..5)) {
+        let text = Vec::from_iter(tags.iter().map(|tag| tag.replace(',', "\\,"))).join(",");
+        assert_eq!(parsed(&format!("SERVICE_TAGS={text}"), ONE).expect("valid").services[0].tags, tags);
+    }
+}
