@@ -47,7 +47,7 @@ pub(super) async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
 
 /// `localhost` and the names below it have both loopback addresses (RFC 6761), unless the system has others
 /// for them.
-async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+pub(super) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
     let lookup = look_up(&address);
 

@@ -1,8 +1,13 @@
 //! One check and its attempts. `settings` reads the agent's own format, and `config::consul` that of Consul.
 
 mod connect;
+pub(crate) mod dialect;
+pub(crate) mod endpoint;
+pub(crate) mod grpc;
 pub(crate) mod http;
+mod http2;
 pub(crate) mod outcome;
+pub(crate) mod request;
 mod response;
 pub(crate) mod service;
 pub(crate) mod settings;
@@ -10,6 +15,7 @@ pub(crate) mod state;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tls;
+mod udp;
 pub(crate) mod url;
 mod verifier;
 
@@ -17,10 +23,11 @@ use std::io;
 use std::time::Duration;
 
 pub use serfdom_client::remote::services::CheckSettings;
-use serfdom_client::{AddressError, split_host_port};
 use tokio::net::TcpStream;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use self::endpoint::Endpoint;
+use self::grpc::GrpcCheck;
 use self::http::HttpCheck;
 use self::outcome::Outcome;
 pub(crate) use self::url::without_password;
@@ -37,6 +44,8 @@ pub(crate) struct Check {
     pub(crate) name: String,
     pub(crate) every: Duration,
     pub(crate) falls: u32,
+    /// Failed attempts in a row after which the check warns, until they reach `falls`.
+    pub(crate) warns: Option<u32>,
     pub(crate) rises: u32,
     pub(crate) timeout: Duration,
     pub(crate) test: Test,
@@ -45,22 +54,21 @@ pub(crate) struct Check {
 /// What an attempt does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Test {
-    Http(HttpCheck),
+    Http(Box<HttpCheck>),
+    Grpc(GrpcCheck),
+    /// Sends a PING frame of HTTP/2.
+    Ping(Endpoint),
     /// Connects to this address.
     Tcp(String),
+    /// Connects, and completes the handshake if the endpoint has TLS.
+    Connection(Endpoint),
+    Udp(Endpoint),
     /// Runs this command.
     Run(String),
     /// Runs this program with these arguments, without a shell. The exit status 1 is a warning.
     Program(Vec<String>),
-}
-
-/// The address of a TCP check is not `HOST:PORT`.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum InvalidAddress {
-    #[error(transparent)]
-    Malformed(#[from] AddressError),
-    #[error("the port is 0")]
-    PortZero,
+    /// Fails with this error. Consul accepts a check whose URL or address is invalid.
+    Invalid(String),
 }
 
 impl Check {
@@ -80,7 +88,8 @@ impl Check {
         let before_output = match self.test {
             Test::Http(_) => error.split_once(&format!(": {}", response::FIRST_LINE)),
             Test::Run(_) | Test::Program(_) => error.split_once(": "),
-            Test::Tcp(_) => None,
+            Test::Grpc(_) | Test::Ping(_) => error.split_once(&format!(": {}", response::SERVER_MESSAGE)),
+            Test::Tcp(_) | Test::Connection(_) | Test::Udp(_) | Test::Invalid(_) => None,
         };
         before_output.map_or(error, |(reason, _)| reason)
     }
@@ -91,6 +100,11 @@ impl Check {
         let result = match &self.test {
             // Boxed, so that the other kinds of checks do not hold the memory of a TLS handshake.
             Test::Http(request) => return Box::pin(request.attempt(limit, self.every)).await,
+            Test::Grpc(call) => timeout(limit, Box::pin(call.attempt(limit))).await,
+            Test::Ping(server) => timeout(limit, Box::pin(http2::ping(server))).await,
+            Test::Connection(server) => timeout(limit, Box::pin(server.attempt())).await,
+            Test::Udp(server) => return Box::pin(udp::attempt(server, limit)).await.into(),
+            Test::Invalid(error) => return Outcome::new(CheckStatus::Failing, error),
             Test::Program(args) => return attempt_program(args, limit).await,
             Test::Tcp(address) => timeout(limit, attempt_tcp(address)).await,
             Test::Run(command) => timeout(limit, shell::run(command, None, limit)).await,
@@ -104,11 +118,6 @@ pub(crate) fn all_failing(checks: &[Check]) -> String {
     let mut names: Vec<_> = checks.iter().map(|check| check.name.as_str()).collect();
     names.sort_unstable();
     names.join(",")
-}
-
-pub(crate) fn validate_address(text: &str) -> Result<(), InvalidAddress> {
-    let (_, port) = split_host_port(text)?;
-    if port == 0 { Err(InvalidAddress::PortZero) } else { Ok(()) }
 }
 
 async fn attempt_program(args: &[String], limit: Duration) -> Outcome {

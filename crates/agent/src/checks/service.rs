@@ -26,6 +26,8 @@ pub(crate) struct ServiceCheck {
     pub(crate) kind: Kind,
     /// The agent removes the service when the check has failed for this long.
     pub(crate) remove_after: Option<Duration>,
+    /// Maximum length of its output in bytes, if the check sets one.
+    pub(crate) output_max: Option<usize>,
     /// What members show beside its name.
     pub(crate) details: Option<Box<CheckDetails>>,
 }
@@ -82,7 +84,7 @@ impl ServiceCheck {
             _ => error,
         };
 
-        public_line(error)
+        public_line_within(error, self.output_max.unwrap_or(ERROR_MAX).min(ERROR_MAX))
     }
 }
 

@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use serfdom::duration::GoDuration;
 
-use super::http::{HttpCheck, InvalidRequest, Redirects, StatusRules};
+use super::dialect::Dialect;
+use super::endpoint::{Endpoint, InvalidAddress};
+use super::grpc::GrpcCheck;
+use super::http::{HttpCheck, Redirects};
+use super::request::Request;
 use super::service::{Kind, OnRegistration, Origin, ServiceCheck, TARGET_MAX};
-use super::tls::Trust;
-use super::url::Request;
-use super::{Check, CheckSettings, EVERY_MIN, InvalidAddress, Test, validate_address};
+use super::tls::{Tls, TlsError, Trust};
+use super::url::{Url, without_zone};
+use super::{Check, CheckSettings, EVERY_MIN, Test};
 use crate::model::names::{InvalidName, validate_name};
 use crate::model::service::CheckStatus;
 use crate::support::duration_text::is_unset;
-
-/// A status from 200 to 399 is a success.
-const STATUS_RULES: StatusRules =
-    StatusRules { redirects: Redirects::Pass, too_many_requests: CheckStatus::Failing, shows_success: false };
 
 /// What is wrong with a check, and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -24,9 +24,9 @@ pub(crate) enum InvalidCheck {
     Name(#[from] InvalidName),
     #[error("another check has the name '{0}'; rename one of them")]
     NameTaken(String),
-    #[error("set exactly one of 'http', 'tcp' and 'run'")]
+    #[error("set exactly one of 'http', 'tcp', 'grpc' and 'run'")]
     KindOfNode,
-    #[error("set exactly one of 'http', 'tcp', 'run' and 'ttl'")]
+    #[error("set exactly one of 'http', 'tcp', 'grpc', 'run' and 'ttl'")]
     KindOfService,
     #[error("only a check of a service can have 'ttl' or 'remove_after'; move it into 'services'")]
     KeyOfService,
@@ -34,16 +34,26 @@ pub(crate) enum InvalidCheck {
     OldProtocol,
     #[error("'tcp' is {address:?}: {source}; write HOST:PORT")]
     Address { address: String, source: InvalidAddress },
+    #[error("'grpc' is {target:?}: {source}; write HOST:PORT or HOST:PORT/SERVICE")]
+    GrpcTarget { target: String, source: InvalidAddress },
+    #[error("'grpc_tls' needs a server; set 'grpc'")]
+    NoGrpc,
     #[error("'{key}' is {time}; set at least {EVERY_MIN:?}")]
     TooShort { key: &'static str, time: GoDuration },
     #[error("'timeout', 'falls' and 'rises' must be greater than 0")]
     Zero,
     #[error("set only one of 'tls_ca_file' and 'tls_skip_verify'")]
     TwoTrusts,
-    #[error("'server_name', 'tls_ca_file' and 'tls_skip_verify' need a URL; set 'http'")]
+    #[error(
+        "'server_name', 'tls_ca_file' and 'tls_skip_verify' need a URL or TLS; set 'http', or 'grpc' with 'grpc_tls'"
+    )]
     NoUrl,
+    #[error("'http' is not a valid URL: {0}")]
+    Url(&'static str),
+    #[error("'tls_ca_file' and 'tls_skip_verify' need HTTPS; start 'http' with https://")]
+    NoHttps,
     #[error(transparent)]
-    Request(#[from] InvalidRequest),
+    Tls(#[from] TlsError),
     #[error("a check with 'ttl' makes no attempts; remove all keys but 'name', 'ttl' and 'remove_after'")]
     TtlWithAttempts,
     #[error("only a registered service can have 'remove_after'; remove the key")]
@@ -121,6 +131,7 @@ fn kinds(settings: &CheckSettings) -> impl Iterator<Item = &'static str> {
     let keys = [
         ("http", !settings.http.is_empty()),
         ("tcp", !settings.tcp.is_empty()),
+        ("grpc", !settings.grpc.is_empty()),
         ("run", !settings.run.is_empty()),
         ("ttl", !is_unset(&settings.ttl)),
     ];
@@ -147,11 +158,11 @@ fn service_check(
         None => Kind::Attempts { check: Box::new(attempts(settings, &name)?), first_status: None },
     };
     let remove_after = optional_time("remove_after", settings.remove_after)?;
-    Ok(ServiceCheck { name, kind, remove_after, details: None })
+    Ok(ServiceCheck { name, kind, remove_after, output_max: None, details: None })
 }
 
 fn validate_origin(settings: &CheckSettings, origin: Origin) -> Result<(), InvalidCheck> {
-    let length = settings.http.len().max(settings.tcp.len());
+    let length = settings.http.len().max(settings.tcp.len()).max(settings.grpc.len());
     match origin {
         Origin::Configuration if !is_unset(&settings.remove_after) => Err(InvalidCheck::ConfiguredRemoval),
         Origin::Client if !settings.run.is_empty() => Err(InvalidCheck::CommandOfClient),
@@ -175,11 +186,12 @@ fn reports(settings: &CheckSettings, ttl: Duration) -> Result<Kind, InvalidCheck
     Ok(Kind::Reports { ttl, first_status: CheckStatus::Passing, on_registration: OnRegistration::Passes })
 }
 
-/// Validates the keys of a check that has one of `http`, `tcp` and `run`.
+/// Validates the keys of a check that has one of `http`, `tcp`, `grpc` and `run`.
 fn attempts(settings: &CheckSettings, name: &str) -> Result<Check, InvalidCheck> {
-    let CheckSettings { tcp, run, every, timeout, falls, rises, .. } = settings;
+    let CheckSettings { tcp, every, timeout, falls, rises, .. } = settings;
     if !tcp.is_empty() {
-        validate_address(tcp).map_err(|source| InvalidCheck::Address { address: tcp.clone(), source })?;
+        Endpoint::parse(tcp, None)
+            .map_err(|source| InvalidCheck::Address { address: tcp.clone(), source })?;
     }
 
     if every.to_std() < EVERY_MIN {
@@ -189,37 +201,68 @@ fn attempts(settings: &CheckSettings, name: &str) -> Result<Check, InvalidCheck>
         return Err(InvalidCheck::Zero);
     }
 
-    let test = match request(settings)? {
-        Some(request) => Test::Http(request),
-        None if run.is_empty() => Test::Tcp(tcp.clone()),
-        None => Test::Run(run.clone()),
-    };
     Ok(Check {
         name: name.to_owned(),
         every: every.to_std(),
         falls: *falls,
+        warns: None,
         rises: *rises,
         timeout: timeout.to_std(),
-        test,
+        test: test(settings)?,
     })
 }
 
-/// The request of an HTTP check, or `None` for the other kinds.
-fn request(settings: &CheckSettings) -> Result<Option<HttpCheck>, InvalidCheck> {
+fn test(settings: &CheckSettings) -> Result<Test, InvalidCheck> {
     let trust = match (settings.tls_ca_file.as_str(), settings.tls_skip_verify) {
         ("", false) => Trust::System,
         ("", true) => Trust::Any,
         (path, false) => Trust::File(path.into()),
         (_, true) => return Err(InvalidCheck::TwoTrusts),
     };
+    let has_tls_keys = trust != Trust::System || !settings.server_name.is_empty();
+    let tls = Tls { trust, server_name: settings.server_name.clone(), dialect: Dialect::Native };
+
+    if settings.grpc_tls && settings.grpc.is_empty() {
+        return Err(InvalidCheck::NoGrpc);
+    }
+    if has_tls_keys && settings.http.is_empty() && !settings.grpc_tls {
+        return Err(InvalidCheck::NoUrl);
+    }
 
     if !settings.http.is_empty() {
-        Ok(Some(HttpCheck::new(&settings.http, &settings.server_name, trust, Request::get(), STATUS_RULES)?))
-    } else if trust == Trust::System && settings.server_name.is_empty() {
-        Ok(None)
+        http_test(&settings.http, tls)
+    } else if !settings.grpc.is_empty() {
+        grpc_test(&settings.grpc, settings.grpc_tls.then_some(tls))
+    } else if !settings.tcp.is_empty() {
+        Ok(Test::Tcp(settings.tcp.clone()))
     } else {
-        Err(InvalidCheck::NoUrl)
+        Ok(Test::Run(settings.run.clone()))
     }
+}
+
+fn http_test(url: &str, tls: Tls) -> Result<Test, InvalidCheck> {
+    let mut request = Request::get(Url::parse(url, Dialect::Native).map_err(InvalidCheck::Url)?);
+    if !request.url.is_https() && tls.trust != Trust::System {
+        return Err(InvalidCheck::NoHttps);
+    }
+
+    if !tls.server_name.is_empty() {
+        tls.validate(&tls.server_name)?;
+        request.virtual_host = Some(tls.server_name.clone());
+    } else if request.url.is_https() {
+        tls.validate(without_zone(&request.url.host))?;
+    }
+    Ok(Test::Http(Box::new(HttpCheck::new(request, tls, Redirects::Pass))))
+}
+
+fn grpc_test(target: &str, tls: Option<Tls>) -> Result<Test, InvalidCheck> {
+    let check = GrpcCheck::parse(target, tls, Dialect::Native)
+        .map_err(|source| InvalidCheck::GrpcTarget { target: target.to_owned(), source })?;
+
+    if let Some(tls) = &check.server.tls {
+        tls.validate(check.server.server_name())?;
+    }
+    Ok(Test::Grpc(check))
 }
 
 fn optional_time(key: &'static str, time: GoDuration) -> Result<Option<Duration>, InvalidCheck> {

@@ -1,6 +1,7 @@
 //! Whether a check of the node or of a service fails, and how its results change that.
 
 use std::fmt::Display;
+use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +15,8 @@ pub(crate) struct State {
     has_result: bool,
     /// Number of results in a row that contradict [`Self::is_failing`].
     streak: u32,
+    /// Number of results in a row that have ended such a streak, while they are too few to decide.
+    return_streak: u32,
     /// The last error of a failing check, or else the output of the last outcome, for all members.
     error: String,
 }
@@ -26,6 +29,8 @@ pub(crate) struct HandedState {
     is_warning: bool,
     has_result: bool,
     streak: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    return_streak: Option<NonZeroU32>,
     error: String,
 }
 
@@ -37,12 +42,18 @@ impl State {
     /// The state before the first attempt.
     pub(crate) fn initial(status: CheckStatus) -> Self {
         let error = if status == CheckStatus::Failing { NO_RESULT } else { "" };
-        Self { status, has_result: false, streak: 0, error: error.to_owned() }
+        Self { status, has_result: false, streak: 0, return_streak: 0, error: error.to_owned() }
     }
 
     /// The state after an outcome that decides alone.
     pub(crate) fn of(outcome: &Outcome) -> Self {
-        Self { status: outcome.status, has_result: true, streak: 0, error: outcome.output.clone() }
+        Self {
+            status: outcome.status,
+            has_result: true,
+            streak: 0,
+            return_streak: 0,
+            error: outcome.output.clone(),
+        }
     }
 
     pub(crate) fn status(&self) -> CheckStatus {
@@ -58,30 +69,43 @@ impl State {
         Outcome::new(self.status(), &self.error)
     }
 
-    /// Like [`Self::record`], but a warning and the output of a success count too.
+    /// Records the outcome of an attempt. Returns whether it is the first one or changes the status.
     pub(crate) fn record_outcome(&mut self, check: &Check, outcome: &Outcome) -> bool {
-        let before = self.status();
-        let error = if outcome.status == CheckStatus::Failing { Some(outcome.output.as_str()) } else { None };
+        let (before, is_first) = (self.status, !self.has_result);
+        let has_failed = outcome.status == CheckStatus::Failing;
 
-        let decides = self.record(check, error);
-        if error.is_none() && !self.is_failing() {
+        let in_a_row = self.count(has_failed);
+        let needed = if has_failed { check.falls } else { check.rises };
+
+        if is_first || in_a_row >= needed {
             *self = Self::of(outcome);
+        } else if has_failed && check.warns.is_some_and(|warns| in_a_row >= warns) {
+            *self = Self { status: CheckStatus::Warning, streak: in_a_row, ..Self::of(outcome) };
+        } else if outcome.status == self.status {
+            self.error.clone_from(&outcome.output);
         }
-        decides || self.status() != before
+        is_first || self.status != before
     }
 
-    /// Records the result of an attempt. Returns whether it is the first one or changes [`Self::is_failing`].
-    pub(crate) fn record(&mut self, check: &Check, error: Option<&str>) -> bool {
-        let has_failed = error.is_some();
-        self.streak = if has_failed == self.is_failing() { 0 } else { self.streak + 1 };
-
-        let streak_needed = if has_failed { check.falls } else { check.rises };
-        let decides = !self.has_result || self.streak >= streak_needed;
-        if decides || (has_failed && self.is_failing()) {
-            let status = if has_failed { CheckStatus::Failing } else { CheckStatus::Passing };
-            *self = Self::of(&Outcome::new(status, error.unwrap_or_default()));
+    /// Returns the number of such results in a row. It is the maximum if they have already decided.
+    fn count(&mut self, has_failed: bool) -> u32 {
+        if has_failed != self.is_failing() {
+            self.return_streak = 0;
+            self.streak += 1;
+            self.streak
+        } else if self.streak > 0 || self.return_streak > 0 {
+            self.streak = 0;
+            self.return_streak += 1;
+            self.return_streak
+        } else {
+            u32::MAX
         }
-        decides
+    }
+
+    /// Like [`Self::record_outcome`], for a check that only passes or fails.
+    pub(crate) fn record(&mut self, check: &Check, error: Option<&str>) -> bool {
+        let status = if error.is_some() { CheckStatus::Failing } else { CheckStatus::Passing };
+        self.record_outcome(check, &Outcome::new(status, error.unwrap_or_default()))
     }
 
     /// False while the check fails only for lack of a result.
@@ -107,6 +131,7 @@ impl From<&State> for HandedState {
             is_warning: state.status == CheckStatus::Warning,
             has_result: state.has_result,
             streak: state.streak,
+            return_streak: NonZeroU32::new(state.return_streak),
             error: state.error.clone(),
         }
     }
@@ -119,7 +144,13 @@ impl From<&HandedState> for State {
             (false, true) => CheckStatus::Warning,
             (false, false) => CheckStatus::Passing,
         };
-        Self { status, has_result: handed.has_result, streak: handed.streak, error: handed.error.clone() }
+        Self {
+            status,
+            has_result: handed.has_result,
+            streak: handed.streak,
+            return_streak: handed.return_streak.map_or(0, NonZeroU32::get),
+            error: handed.error.clone(),
+        }
     }
 }
 

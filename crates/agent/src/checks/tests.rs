@@ -1,10 +1,11 @@
 //! Attempts of each kind of check.
 
+use hyper::{HeaderMap, Response};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::state::State;
+use super::state::{HandedState, State};
 use super::*;
 
 fn check(mut settings: Value) -> Check {
@@ -63,4 +64,86 @@ fn first_result_decides_and_later_ones_need_a_streak() {
         if state.is_failing() { '-' } else { '+' }
     };
     assert_eq!("+--+---+-++".chars().map(record).collect::<String>(), "++++++----+");
+}
+
+#[test]
+fn failures_warn_before_they_decide_also_across_handovers() {
+    let check = Check { warns: Some(2), ..check(json!({"run": "true", "falls": 4, "rises": 2})) };
+    for (results, wanted) in
+        [("+-----++", "++ww---+"), ("+--+-++", "++wwww+"), ("--+----", "----ww-"), ("+w+-ww", "+w+++w")]
+    {
+        let signs = [('+', CheckStatus::Passing), ('w', CheckStatus::Warning), ('-', CheckStatus::Failing)];
+        let mut state = State::without_result(true);
+        let record = |result| {
+            let (_, status) = signs.into_iter().find(|(sign, _)| *sign == result).expect("a sign");
+            state.record_outcome(&check, &Outcome::new(status, ""));
+            state = State::from(&HandedState::from(&state));
+            signs.into_iter().find(|(_, status)| *status == state.status()).expect("a status").0
+        };
+        assert_eq!(results.chars().map(record).collect::<String>(), wanted, "{results}");
+    }
+}
+
+#[test]
+fn invalid_grpc_check_is_rejected_with_a_remedy() {
+    for (mut written, remedy) in [
+        (json!({"grpc": "web/a"}), "write HOST:PORT or HOST:PORT/SERVICE"),
+        (json!({"grpc": "http://web:1"}), "write HOST:PORT or HOST:PORT/SERVICE"),
+        (json!({"grpc": "web:1", "tcp": "web:1"}), "exactly one"),
+        (json!({"tcp": "web:1", "grpc_tls": true}), "set 'grpc'"),
+        (json!({"grpc": "web:1", "tls_skip_verify": true}), "with 'grpc_tls'"),
+        (json!({"grpc": "web:1", "grpc_tls": true, "server_name": "a:1"}), "without a port"),
+    ] {
+        written["name"] = "web".into();
+        let error =
+            settings::node_check(&serde_json::from_value(written).expect("known keys")).expect_err(remedy);
+        assert!(error.to_string().contains(remedy), "{error}");
+    }
+}
+
+/// Answers one call, and returns when the client has closed the connection. Without a `code`, the response never ends.
+async fn serve_grpc(listener: TcpListener, body: &'static [u8], code: Option<u16>) {
+    let (stream, _) = listener.accept().await.expect("a client");
+    let mut connection = h2::server::handshake(stream).await.expect("HTTP/2");
+    let (request, mut responder) = connection.accept().await.expect("a call").expect("valid");
+    assert_eq!(request.uri().path(), "/grpc.health.v1.Health/Check");
+
+    let mut response = responder.send_response(Response::new(()), false).expect("sent");
+    response.send_data(body.into(), false).expect("sent");
+    if let Some(code) = code {
+        let mut trailers = HeaderMap::new();
+        trailers.insert("grpc-status", code.into());
+        trailers.insert("grpc-message", "s3cret%0A".parse().expect("valid"));
+        response.send_trailers(trailers).expect("sent");
+    }
+    connection.accept().await;
+}
+
+#[tokio::test]
+async fn grpc_check_passes_only_with_a_complete_response() {
+    const SERVING: &[u8] = b"\0\0\0\0\x02\x08\x01";
+    for (body, code, wanted) in [
+        (SERVING, Some(0), ""),
+        (SERVING, Some(13), "gRPC status 13"),
+        (b"\0\0\0\0\x02\x08\x02", Some(0), "the gRPC server reports NOT_SERVING"),
+        (b"<html>", Some(0), "the gRPC response has no valid message"),
+        (&[0; 20_000], None, "the gRPC response is larger than 16 KiB"),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let check = check(json!({"grpc": listener.local_addr().expect("bound"), "timeout": "90s"}));
+
+        let (outcome, ()) = tokio::join!(check.attempt(), serve_grpc(listener, body, code));
+        assert_eq!(outcome.status == CheckStatus::Passing, wanted.is_empty(), "{outcome:?}");
+        assert_eq!(check.without_output(&outcome.output), wanted);
+        assert!(!outcome.output.contains('\n'));
+    }
+}
+
+#[tokio::test]
+async fn grpc_response_without_an_end_times_out() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let check = check(json!({"grpc": listener.local_addr().expect("bound"), "timeout": "100ms"}));
+    tokio::spawn(serve_grpc(listener, b"\0\0\0\0\x02\x08\x01", None));
+
+    assert_eq!(check.attempt().await.into_result(), Err("timed out after 100ms".into()));
 }

@@ -1,25 +1,45 @@
 //! TLS for checks: the authorities that a check trusts, and the messages for failed handshakes.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustls::client::Resumption;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{AlertDescription, CertificateError, ClientConfig, Error, RootCertStore};
+use rustls::{AlertDescription, CertificateError, ClientConfig, Error};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio_rustls::TlsConnector;
 
-use super::verifier::{NoVerifier, OwnAuthorityVerifier, webpki_error};
+use super::dialect::Dialect;
+use super::verifier::{AuthorityVerifier, NoVerifier, webpki_error};
 use crate::support::files::{self, FileError};
 use crate::support::text::{os_error, printable};
 
 /// How long the system's roots are used before they are read again. Reading them takes longer than a
 /// handshake.
 const SYSTEM_ROOTS_LIFETIME: Duration = Duration::from_secs(60);
+
+/// The settings of a check for its handshakes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Tls {
+    pub(crate) trust: Trust,
+    /// The name in the handshake and in the certificate. It is empty for the host of the connection.
+    pub(crate) server_name: String,
+    pub(crate) dialect: Dialect,
+}
+
+/// What follows the handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Http1,
+    Http2,
+    Unknown,
+}
 
 /// The certificates that a check accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,52 +81,80 @@ pub(crate) enum TlsError {
     Interrupted(#[from] JoinError),
 }
 
-impl Trust {
-    /// Checks that the file of an own authority is usable.
-    pub(super) fn validate(&self) -> Result<(), TlsError> {
-        match self {
-            Self::File(path) => read_authority(path).map(drop),
-            Self::System | Self::Any => Ok(()),
+impl Tls {
+    /// Checks the server name, and that the file of an own authority is usable.
+    pub(super) fn validate(&self, server_name: &str) -> Result<(), TlsError> {
+        parse_name(server_name)?;
+        match &self.trust {
+            Trust::File(path) => read_authority(path).map(drop),
+            Trust::System | Trust::Any => Ok(()),
+        }
+    }
+
+    pub(super) fn handshake_name(&self, server_name: &str) -> Result<ServerName<'static>, TlsError> {
+        match parse_name(server_name) {
+            // Nothing verifies the name, and the handshake for an address has none.
+            Err(_) if self.trust == Trust::Any => Ok(Ipv4Addr::UNSPECIFIED.into()),
+            parsed => parsed,
+        }
+    }
+
+    /// Prepares one handshake. An own authority is read each time, so that a renewed one needs no reload.
+    pub(super) async fn connector(&self, protocol: Protocol) -> Result<TlsConnector, TlsError> {
+        let settings = self.clone();
+        let verifier = spawn_blocking(move || settings.verifier()).await??;
+
+        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let builder = builder.with_safe_default_protocol_versions()?;
+        let mut config = builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+
+        config.alpn_protocols = match protocol {
+            Protocol::Http1 => vec![b"http/1.1".to_vec()],
+            Protocol::Http2 => vec![b"h2".to_vec()],
+            Protocol::Unknown => Vec::new(),
+        };
+        // Each attempt must verify the server's current certificate.
+        config.resumption = Resumption::disabled();
+        Ok(TlsConnector::from(Arc::new(config)))
+    }
+
+    fn verifier(&self) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+        Ok(match (&self.trust, self.dialect) {
+            (Trust::System, Dialect::Native) => system_roots()?.standard.clone(),
+            (Trust::System, Dialect::Consul) => system_roots()?,
+            (Trust::File(path), _) => Arc::new(read_authority(path)?.with_common_names()),
+            (Trust::Any, _) => Arc::new(NoVerifier),
+        })
+    }
+
+    /// The text of the error, with keys that the check can have.
+    pub(super) fn describe_setup(&self, error: &TlsError) -> String {
+        match (error, self.dialect) {
+            (TlsError::ServerName(name), Dialect::Consul) => {
+                format!(
+                    "the server name {name:?} is invalid; set 'TLSServerName' to a host name, without a port"
+                )
+            }
+            (TlsError::NoRoots(_), Dialect::Consul) => {
+                "this system has no root certificates; install ca-certificates, or set SSL_CERT_FILE"
+                    .to_owned()
+            }
+            _ => error.to_string(),
         }
     }
 }
 
-pub(super) fn parse_name(name: &str) -> Result<ServerName<'static>, TlsError> {
+fn parse_name(name: &str) -> Result<ServerName<'static>, TlsError> {
     ServerName::try_from(name.to_owned()).map_err(|_| TlsError::ServerName(name.to_owned()))
-}
-
-/// Prepares one handshake. An own authority is read each time, so that a renewed one needs no reload.
-pub(super) async fn connector(trust: &Trust) -> Result<TlsConnector, TlsError> {
-    let trust = trust.clone();
-    let config = spawn_blocking(move || client_config(&trust)).await??;
-    Ok(TlsConnector::from(Arc::new(config)))
-}
-
-fn client_config(trust: &Trust) -> Result<ClientConfig, TlsError> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions()?;
-    let builder = match trust {
-        Trust::System => builder.with_root_certificates(system_roots()?),
-        Trust::File(path) => {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(read_authority(path)?))
-        }
-        Trust::Any => builder.dangerous().with_custom_certificate_verifier(Arc::new(NoVerifier)),
-    };
-
-    let mut config = builder.with_no_client_auth();
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    // Each attempt must verify the server's current certificate.
-    config.resumption = Resumption::disabled();
-    Ok(config)
 }
 
 /// The system's roots, and when they were read.
 struct CachedRoots {
-    roots: Arc<RootCertStore>,
+    roots: Arc<AuthorityVerifier>,
     read_at: Instant,
 }
 
-fn system_roots() -> Result<Arc<RootCertStore>, TlsError> {
+fn system_roots() -> Result<Arc<AuthorityVerifier>, TlsError> {
     static CACHE: Mutex<Option<CachedRoots>> = Mutex::new(None);
 
     let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -117,29 +165,27 @@ fn system_roots() -> Result<Arc<RootCertStore>, TlsError> {
     }
 
     let found = rustls_native_certs::load_native_certs();
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(found.certs);
-    if roots.is_empty() {
+    let Some(roots) = AuthorityVerifier::new(found.certs) else {
         return Err(TlsError::NoRoots(found.errors.into_iter().next()));
-    }
+    };
 
     let roots = Arc::new(roots);
     *cache = Some(CachedRoots { roots: roots.clone(), read_at: Instant::now() });
     Ok(roots)
 }
 
-fn read_authority(path: &Path) -> Result<OwnAuthorityVerifier, TlsError> {
+fn read_authority(path: &Path) -> Result<AuthorityVerifier, TlsError> {
     let file = files::read_text(path).map_err(TlsError::AuthorityFile)?;
 
     let certificates = CertificateDer::pem_slice_iter(file.text.as_bytes()).collect::<Result<Vec<_>, _>>();
     let certificates =
         certificates.map_err(|source| TlsError::AuthorityPem { path: path.to_owned(), source })?;
 
-    OwnAuthorityVerifier::new(certificates).ok_or_else(|| TlsError::NoAuthority(path.to_owned()))
+    AuthorityVerifier::new(certificates).ok_or_else(|| TlsError::NoAuthority(path.to_owned()))
 }
 
 /// Describes the error of a connection, with a remedy if it is one of TLS.
-pub(super) fn describe(error: &io::Error) -> String {
+pub(super) fn describe(error: &io::Error, dialect: Dialect, protocol: Protocol) -> String {
     let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else {
         return os_error(error).to_string();
     };
@@ -152,38 +198,47 @@ pub(super) fn describe(error: &io::Error) -> String {
         // The names in a certificate are the server's text.
         None => printable(&error.to_string()),
     };
-    match remedy(error) {
+    match remedy(error, dialect, protocol) {
         Some(remedy) => format!("{text}; {remedy}"),
         None => text,
     }
 }
 
-fn remedy(error: &Error) -> Option<&'static str> {
-    const UNTRUSTED: &str = "set 'tls_ca_file' to the certificate of its authority, or set 'tls_skip_verify'";
+fn remedy(error: &Error, dialect: Dialect, protocol: Protocol) -> Option<String> {
+    let (authorities, skip_verify, server_name, command) = match dialect {
+        Dialect::Native => ("'tls_ca_file'", "'tls_skip_verify'", "'server_name'", "'run'"),
+        Dialect::Consul => ("the agent's SSL_CERT_FILE", "'TLSSkipVerify'", "'TLSServerName'", "'Args'"),
+    };
+    let untrusted = format!("set {authorities} to the certificate of its authority, or set {skip_verify}");
 
     match webpki_error(error) {
-        Some(webpki::Error::CaUsedAsEndEntity) => return Some(UNTRUSTED),
+        Some(webpki::Error::CaUsedAsEndEntity) => return Some(untrusted),
         Some(webpki::Error::UnsupportedCertVersion) => {
-            return Some("issue it with a subjectAltName, as X.509 version 3, or set 'tls_skip_verify'");
+            return Some(format!("issue it with a subjectAltName, as X.509 version 3, or set {skip_verify}"));
         }
         _ => {}
     }
 
     Some(match error {
-        Error::InvalidCertificate(CertificateError::UnknownIssuer) => UNTRUSTED,
+        Error::InvalidCertificate(CertificateError::UnknownIssuer) => untrusted,
         Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }) => {
-            "set 'server_name' to a name of the certificate"
+            format!("set {server_name} to a name of the certificate")
         }
-        Error::InvalidMessage(_) => "if the server speaks plain HTTP, write http://",
+        Error::InvalidMessage(_) if protocol == Protocol::Http1 => {
+            "if the server speaks plain HTTP, write http://".to_owned()
+        }
+        Error::InvalidMessage(_) => "if the server has no TLS, turn it off in the check".to_owned(),
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
-            "a check has no client certificate, so use 'run' with curl"
+            format!("a check has no client certificate, so use {command} with curl")
         }
         Error::AlertReceived(AlertDescription::UnrecognisedName | AlertDescription::InternalError) => {
-            "if the server selects its certificate by name, set 'server_name'"
+            format!("if the server selects its certificate by name, set {server_name}")
         }
         Error::AlertReceived(AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure)
         | Error::PeerIncompatible(_) => {
-            "a check needs TLS 1.3, or 1.2 with ECDHE and AES-GCM or ChaCha20, and has no client certificate"
+            "a check needs TLS 1.3, or 1.2 with ECDHE and AES-GCM or ChaCha20 and without P-521, and has no \
+             client certificate"
+                .to_owned()
         }
         _ => return None,
     })

@@ -1,24 +1,45 @@
-//! The URL of an HTTP check, read as curl reads it.
+//! The URL of an HTTP check, read as curl or Go reads it.
 
 use std::net::Ipv6Addr;
 
 use base64ct::{Base64, Encoding};
-use percent_encoding::{CONTROLS, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{
+    AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_decode_str, percent_encode, utf8_percent_encode,
+};
 
-/// The headers that say where a message ends. A check cannot replace them.
-const FRAMING_HEADERS: [&str; 3] = ["Connection", "Content-Length", "Transfer-Encoding"];
+use super::dialect::Dialect;
+
+/// What a request line cannot have, besides all that is not ASCII.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ');
+/// What Go escapes in a path that it encodes.
+const ESCAPED_BY_GO: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~')
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b'/')
+    .remove(b':')
+    .remove(b';')
+    .remove(b'=')
+    .remove(b'@');
 
 /// A valid `http` or `https` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Url {
+pub(crate) struct Url {
     scheme: Scheme,
     /// A name or an IP address, without brackets. An IPv6 address may end with `%ZONE`.
     pub(super) host: String,
     pub(super) port: u16,
+    /// Whether the `Host` header has the port.
+    shows_port: bool,
     /// The path and the query.
-    target: String,
+    pub(super) target: String,
     /// `USER:PASSWORD` in base64.
-    credentials: Option<String>,
+    pub(super) credentials: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,23 +48,14 @@ enum Scheme {
     Https,
 }
 
-/// What a check sends besides its URL.
-#[derive(Clone, derive_more::Debug, PartialEq, Eq)]
-#[debug("Request({method})")] // The headers and the body may be secret.
-pub(crate) struct Request {
-    pub(crate) method: String,
-    /// Valid names and values. They replace the default headers with these names.
-    pub(crate) headers: Vec<(String, String)>,
-    pub(crate) body: String,
-}
-
-impl Request {
-    pub(super) fn get() -> Self {
-        Self { method: "GET".to_owned(), headers: Vec::new(), body: String::new() }
-    }
-}
-
 impl Scheme {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Http => "http",
+            Self::Https => "https",
+        }
+    }
+
     fn default_port(self) -> u16 {
         match self {
             Self::Http => 80,
@@ -54,8 +66,9 @@ impl Scheme {
 
 impl Url {
     /// Parses a URL. The error never quotes it, because it may have a password.
-    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
-        if text.contains(|character: char| character == ' ' || character.is_ascii_control()) {
+    pub(crate) fn parse(text: &str, dialect: Dialect) -> Result<Self, &'static str> {
+        let has_bad_space = dialect == Dialect::Native && text.contains(' ');
+        if has_bad_space || text.contains(|character: char| character.is_ascii_control()) {
             return Err("it has a space or a control character; write a space as %20");
         }
         let text = text.split('#').next().unwrap_or_default();
@@ -68,55 +81,76 @@ impl Url {
             None => (None, authority),
         };
 
-        let (host, port) = split_address(address)?;
-        let port = if port.is_empty() { scheme.default_port() } else { parse_port(port)? };
-        Ok(Self { scheme, host, port, target: normalize(target), credentials })
+        let (host, port_text) = match address.strip_prefix(':') {
+            Some(port) if dialect == Dialect::Consul => ("localhost".to_owned(), port),
+            _ => split_address(address)?,
+        };
+        let port = if port_text.is_empty() { scheme.default_port() } else { parse_port(port_text)? };
+
+        let (target, shows_port) = match dialect {
+            Dialect::Native => (normalize(target), port != scheme.default_port()),
+            Dialect::Consul => (escape_like_go(target), !port_text.is_empty()),
+        };
+        Ok(Self { scheme, host, port, shows_port, target, credentials })
+    }
+
+    /// The URL that the `Location` of a response to this one stands for (RFC 3986, section 5.2).
+    pub(super) fn join(&self, location: &str) -> Result<Self, &'static str> {
+        let location = location.split('#').next().unwrap_or_default();
+
+        let mut url = if location.starts_with("//") {
+            Self::parse(&format!("{}:{location}", self.scheme.name()), Dialect::Consul)?
+        } else if !has_scheme(location) {
+            Self { target: escape_like_go(&self.merged_target(location)), ..self.clone() }
+        } else if location.split_once(':').is_some_and(|(_, rest)| rest.starts_with("//")) {
+            Self::parse(location, Dialect::Consul)?
+        } else {
+            return Err("it has a scheme, but no host");
+        };
+
+        url.target = normalize(&url.target);
+        Ok(url)
+    }
+
+    fn merged_target(&self, relative: &str) -> String {
+        let (path, _) = split_query(&self.target);
+        let base = match relative.chars().next() {
+            None => &self.target,
+            Some('/') => "",
+            Some('?') => path,
+            Some(_) => path.trim_end_matches(|character| character != '/'),
+        };
+        format!("{base}{relative}")
     }
 
     pub(super) fn is_https(&self) -> bool {
         self.scheme == Scheme::Https
     }
 
-    /// The host without the zone of an IPv6 address, which means nothing to the server.
-    pub(super) fn server_name(&self) -> &str {
-        self.host.split('%').next().unwrap_or_default()
+    /// Whether the host is that of `other`, or a subdomain of it.
+    pub(super) fn is_in_domain_of(&self, other: &Self) -> bool {
+        let (host, domain) = (self.host.to_ascii_lowercase(), other.host.to_ascii_lowercase());
+        host == domain || (!host.contains(':') && host.ends_with(&format!(".{domain}")))
     }
 
-    /// `HOST:PORT`, for messages.
-    pub(super) fn address(&self) -> String {
-        format!("{}:{}", bracketed(&self.host), self.port)
+    /// The value of the `Host` header.
+    pub(super) fn authority(&self, virtual_host: Option<&str>) -> String {
+        let host = bracketed(virtual_host.unwrap_or_else(|| without_zone(&self.host)));
+        if self.shows_port { format!("{host}:{}", self.port) } else { host }
     }
 
-    /// The request for this URL, to the virtual host `server_name`.
-    pub(super) fn request(&self, server_name: &str, custom: &Request) -> String {
-        let mut host = bracketed(server_name);
-        if self.port != self.scheme.default_port() {
-            host += &format!(":{}", self.port);
-        }
-
-        let Request { method, headers: custom, body } = custom;
-
-        let mut defaults = vec![("Host", host)];
-        if let Some(credentials) = &self.credentials {
-            defaults.push(("Authorization", format!("Basic {credentials}")));
-        }
-        defaults.extend([("User-Agent", "serf-check".to_owned()), ("Accept", "*/*".to_owned())]);
-        defaults.retain(|(name, _)| !custom.iter().any(|(other, _)| other.eq_ignore_ascii_case(name)));
-
-        let mut request = format!("{method} {} HTTP/1.1\r\n", self.target);
-        for (name, value) in defaults {
-            request += &format!("{name}: {value}\r\n");
-        }
-        for (name, value) in custom {
-            if !FRAMING_HEADERS.iter().any(|framing| framing.eq_ignore_ascii_case(name)) {
-                request += &format!("{name}: {value}\r\n");
-            }
-        }
-        if !body.is_empty() || !matches!(method.as_str(), "GET" | "HEAD") {
-            request += &format!("Content-Length: {}\r\n", body.len());
-        }
-        request + "Connection: close\r\n\r\n" + body
+    pub(super) fn without_credentials(&self) -> String {
+        format!("{}://{}{}", self.scheme.name(), self.authority(None), self.target)
     }
+}
+
+pub(super) fn has_scheme(location: &str) -> bool {
+    location.split(['/', '?', '#']).next().is_some_and(|start| start.contains(':'))
+}
+
+/// A host without the zone of an IPv6 address, which means nothing to the server.
+pub(super) fn without_zone(host: &str) -> &str {
+    host.split('%').next().unwrap_or_default()
 }
 
 /// Hides `USER:PASSWORD` in a URL, which need not be valid or have a scheme.
@@ -139,7 +173,7 @@ fn parse_port(text: &str) -> Result<u16, &'static str> {
     }
 }
 
-fn bracketed(host: &str) -> String {
+pub(super) fn bracketed(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 
@@ -174,8 +208,7 @@ fn split_address(address: &str) -> Result<(String, &str), &'static str> {
 
     let (host, rest) = rest.split_once(']').ok_or(INVALID)?;
     let port = if rest.is_empty() { rest } else { rest.strip_prefix(':').ok_or(INVALID)? };
-    let ip = host.split('%').next().unwrap_or_default();
-    ip.parse::<Ipv6Addr>().map_err(|_| INVALID)?;
+    without_zone(host).parse::<Ipv6Addr>().map_err(|_| INVALID)?;
 
     // A zone follows `%25`, or a bare `%`.
     let host = if host.ends_with("%25") { host.to_owned() } else { host.replacen("%25", "%", 1) };
@@ -190,10 +223,27 @@ fn encode_credentials(user: &str) -> String {
     Base64::encode_string(&bytes)
 }
 
+/// Returns the path, and the query with its `?`.
+fn split_query(target: &str) -> (&str, &str) {
+    target.split_at(target.find('?').unwrap_or(target.len()))
+}
+
+/// Go sends a path as written, unless a character needs an escape. Then it encodes the whole path anew.
+fn escape_like_go(target: &str) -> String {
+    let (path, query) = split_query(target);
+    let path = if path.is_empty() { "/" } else { path };
+    let query = utf8_percent_encode(query, ESCAPED);
+
+    if path.bytes().all(|byte| byte.is_ascii_graphic() && !br#""<>\^`{|}"#.contains(&byte)) {
+        return format!("{path}{query}");
+    }
+    let decoded: Vec<u8> = percent_decode_str(path).collect();
+    format!("{}{query}", percent_encode(&decoded, ESCAPED_BY_GO))
+}
+
 /// Makes a path start with a slash, resolves its `.` and `..`, and escapes what is not ASCII.
 fn normalize(target: &str) -> String {
-    let path_end = target.find('?').unwrap_or(target.len());
-    let (path, query) = target.split_at(path_end);
+    let (path, query) = split_query(target);
 
     let mut segments = Vec::new();
     for segment in path.split('/').skip(1) {
@@ -210,7 +260,7 @@ fn normalize(target: &str) -> String {
     }
 
     let target = format!("/{}{query}", segments.join("/"));
-    utf8_percent_encode(&target, CONTROLS).to_string()
+    utf8_percent_encode(&target, ESCAPED).to_string()
 }
 
 #[cfg(test)]
@@ -218,18 +268,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn url_gives_the_address_and_the_request() {
-        for (text, address, start) in [
-            ("http://web", "web:80", "GET / HTTP/1.1\r\nHost: web\r\n"),
-            ("HTTPS://web:?a=b#c", "web:443", "GET /?a=b HTTP/1.1\r\nHost: web\r\n"),
-            ("web:81/a/./b/../ü/..", "web:81", "GET /a/ HTTP/1.1\r\nHost: web:81\r\n"),
-            ("web/ü?to=http://x/..", "web:80", "GET /%C3%BC?to=http://x/.. HTTP/1.1\r\n"),
-            ("http://[fe80::1%25lo]:81", "[fe80::1%lo]:81", "GET / HTTP/1.1\r\nHost: [fe80::1]:81\r\n"),
-            ("http://a@web", "web:80", "GET / HTTP/1.1\r\nHost: web\r\nAuthorization: Basic YTo=\r\n"),
+    fn location_is_resolved_against_the_url() {
+        let base = Url::parse("https://web:81/a/b?c", Dialect::Consul).expect("valid");
+        for (location, wanted) in [
+            ("d", "https://web:81/a/d"),
+            ("../../d e/.", "https://web:81/d%20e/"),
+            ("/d?to=http://x", "https://web:81/d?to=http://x"),
+            ("?d", "https://web:81/a/b?d"),
+            ("#d", "https://web:81/a/b?c"),
+            ("//db", "https://db/"),
+            ("HTTP://u:p@db:80/d/../e", "http://db:80/e"),
         ] {
-            let url = Url::parse(text).expect(text);
-            assert_eq!(url.address(), address);
-            assert!(url.request(url.server_name(), &Request::get()).starts_with(start), "{url:?}");
+            assert_eq!(base.join(location).expect(location).without_credentials(), wanted);
+        }
+        for location in ["db:80/a", "mailto:a@db", "ftp://db", "http:///a"] {
+            assert!(base.join(location).is_err(), "{location}");
         }
     }
 
@@ -247,7 +300,7 @@ mod tests {
             ("http://web/a b", "space"),
             ("http://web/\r\nX:y", "control character"),
         ] {
-            assert!(Url::parse(text).expect_err(text).contains(cause), "{text}");
+            assert!(Url::parse(text, Dialect::Native).expect_err(text).contains(cause), "{text}");
         }
     }
 }

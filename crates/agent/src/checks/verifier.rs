@@ -1,4 +1,4 @@
-//! Verifiers of server certificates, for checks that do not use the system's roots.
+//! Verifiers of server certificates.
 
 use std::sync::Arc;
 
@@ -12,16 +12,17 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, Sign
 /// The DER encoding of the object identifier of a common name.
 const COMMON_NAME: &[u8] = &[0x06, 0x03, 0x55, 0x04, 0x03];
 
-/// Accepts what an operator's authorities have issued. Like curl, it also accepts the two forms that
-/// `openssl req -x509` produces: an authority that is its own server, and a certificate that has its name
-/// only as common name.
+/// Accepts what the trusted authorities have issued. Like curl and Go, it also accepts an authority that is its own
+/// server, as `openssl req -x509` produces it.
 #[derive(Debug)]
-pub(super) struct OwnAuthorityVerifier {
-    standard: Arc<WebPkiServerVerifier>,
+pub(super) struct AuthorityVerifier {
+    /// The verifier without exceptions.
+    pub(super) standard: Arc<WebPkiServerVerifier>,
     trusted: Vec<CertificateDer<'static>>,
+    accepts_common_name: bool,
 }
 
-impl OwnAuthorityVerifier {
+impl AuthorityVerifier {
     /// Returns `None` if no certificate is valid.
     pub(super) fn new(trusted: Vec<CertificateDer<'static>>) -> Option<Self> {
         let mut roots = RootCertStore::empty();
@@ -29,11 +30,16 @@ impl OwnAuthorityVerifier {
 
         let provider = Arc::new(ring::default_provider());
         let standard = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().ok()?;
-        Some(Self { standard, trusted })
+        Some(Self { standard, trusted, accepts_common_name: false })
+    }
+
+    /// Like curl, also accepts a certificate that has its name only as common name.
+    pub(super) fn with_common_names(self) -> Self {
+        Self { accepts_common_name: true, ..self }
     }
 }
 
-impl ServerCertVerifier for OwnAuthorityVerifier {
+impl ServerCertVerifier for AuthorityVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -50,7 +56,10 @@ impl ServerCertVerifier for OwnAuthorityVerifier {
         }
 
         // The name is the last step of a verification.
-        if result.as_ref().is_err_and(lacks_names) && has_common_name(certificate, &name.to_str()) {
+        if self.accepts_common_name
+            && result.as_ref().is_err_and(lacks_names)
+            && has_common_name(certificate, &name.to_str())
+        {
             result = Ok(());
         }
         result.map(|()| ServerCertVerified::assertion())

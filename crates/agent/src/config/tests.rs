@@ -617,7 +617,7 @@ fn invalid_service_is_rejected_with_its_line() {
         (with("address", json!("db.example")), "'address' is \"db.example\"; set an IP address"),
         (with("prot", json!(1)), "unknown field `prot`"),
         (with("meta", json!({"a": "x".repeat(70_000)})), "the limit is 65536"),
-        (check(json!({})), "checks[0]: set exactly one of 'http', 'tcp', 'run' and 'ttl'"),
+        (check(json!({})), "checks[0]: set exactly one of 'http', 'tcp', 'grpc', 'run' and 'ttl'"),
         (check(json!({"ttl": "1s", "tcp": "a:1"})), "set exactly one"),
         (check(json!({"ttl": "-1s"})), "'ttl' is -1s; set at least 100ms"),
         (check(json!({"ttl": "1s", "falls": 1})), "makes no attempts"),

@@ -87,7 +87,7 @@ fn rejected_request_names_its_cause_and_changes_nothing() {
         ("service/register", json!({"Name": "web", "Address": "a b"}), 400, "host name"),
         ("service/register", json!({"Name": "web", "Connect": {"SidecarService": {}}}), 501, "mesh"),
         ("service/register", with_check(json!({"Args": ["true"], "Interval": "1s"})), 400, "command"),
-        ("service/register", with_check(json!({"GRPC": "127.0.0.1:1", "Interval": "1s"})), 501, "'GRPC'"),
+        ("service/register", with_check(json!({"OSService": "web", "Interval": "1s"})), 501, "'OSService'"),
         ("service/register", with_check(json!({"TTL": "10"})), 400, "unit"),
         ("service/register", with_check(header), 400, "header 'A'"),
         (

@@ -1,6 +1,7 @@
 //! A check as Consul's clients and files define it, and Consul's rules for it.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::ops::Not;
 use std::time::Duration;
 
@@ -10,13 +11,17 @@ use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
 
 use super::status::ConsulStatus;
-use crate::checks::http::{HttpCheck, InvalidRequest, Redirects, StatusRules};
+use crate::checks::dialect::Dialect;
+use crate::checks::endpoint::{Endpoint, InvalidAddress};
+use crate::checks::grpc::GrpcCheck;
+use crate::checks::http::{HttpCheck, Redirects};
+use crate::checks::request::Request;
 use crate::checks::service::{Kind, OnRegistration, Origin, ServiceCheck, TARGET_MAX};
-use crate::checks::tls::Trust;
-use crate::checks::url::Request;
-use crate::checks::{Check, EVERY_MIN, InvalidAddress, Test, validate_address};
+use crate::checks::tls::{Tls, Trust};
+use crate::checks::url::Url;
+use crate::checks::{Check, EVERY_MIN, Test};
+use crate::model::service::ID_MAX;
 use crate::model::service::details::CheckDetails;
-use crate::model::service::{CheckStatus, ID_MAX};
 use crate::model::tags::has_control_character;
 use crate::support::duration_text::{self, is_unset};
 use crate::support::text::logged_name;
@@ -33,9 +38,8 @@ const PROGRAM_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const REMOVE_AFTER_MIN: Duration = Duration::from_secs(60);
 /// Clients take a check whose ID has one of these prefixes for the state of the node, or for a maintenance.
 const RESERVED_IDS: [&str; 3] = ["serfHealth", "_node_maintenance", "_service_maintenance:"];
-/// A status from 200 to 299 is a success, and 429 is a warning.
-const STATUS_RULES: StatusRules =
-    StatusRules { redirects: Redirects::Fail, too_many_requests: CheckStatus::Warning, shows_success: true };
+/// Of these headers, Consul sends only the first value, and its default in place of an empty one.
+const SINGLE_HEADERS: [&str; 2] = ["Host", "User-Agent"];
 
 /// A check as written, with the defaults of its ID and name. An empty text means that a key is not set.
 #[derive(Clone, derive_more::Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -57,12 +61,26 @@ pub(crate) struct ConsulCheck {
     pub(crate) header: BTreeMap<String, Vec<String>>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) body: String,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) disable_redirects: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) tls_server_name: String,
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) tls_skip_verify: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) tcp: String,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) tcp_use_tls: bool,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) udp: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) grpc: String,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) grpc_use_tls: bool,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) h2ping: String,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) h2ping_use_tls: bool,
     /// A program and its arguments.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) args: Vec<String>,
@@ -80,6 +98,10 @@ pub(crate) struct ConsulCheck {
     pub(crate) deregister_critical_service_after: GoDuration,
     pub(crate) success_before_passing: u32,
     pub(crate) failures_before_critical: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) failures_before_warning: Option<NonZeroU32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) output_max_size: Option<NonZeroU32>,
 }
 
 /// What is wrong with the checks of a service, and what to do.
@@ -104,26 +126,28 @@ pub(crate) enum InvalidConsulCheck {
          file in 'consul_config_dir'"
     )]
     CommandOfClient,
-    #[error("its URL or address has more than {TARGET_MAX} bytes; shorten it")]
-    LongTarget,
-    #[error("set exactly one of 'HTTP', 'TCP', 'Args' and 'TTL'")]
-    Kind,
+    #[error("'{0}' has more than {TARGET_MAX} bytes; shorten it")]
+    LongTarget(&'static str),
+    #[error("'{0}' has a control character; remove it")]
+    ControlCharacter(&'static str),
+    #[error(
+        "set one of 'HTTP', 'TCP', 'UDP', 'GRPC', 'H2PING', 'Args', 'TTL', 'AliasService' and 'AliasNode'"
+    )]
+    NoKind,
+    #[error("a check with 'TTL' or an alias can be of no other kind; write two checks")]
+    TwoKinds,
+    #[error("'FailuresBeforeWarning' is above 'FailuresBeforeCritical'; lower it")]
+    LateWarning,
     #[error("a check with 'TTL' makes no attempts; remove 'Interval'")]
     TtlWithInterval,
-    #[error("'TTL' is {0}; set at least {EVERY_MIN:?}")]
-    ShortTtl(GoDuration),
     #[error("set 'Interval' to a time above 0, such as \"10s\"")]
     NoInterval,
-    #[error("'TCP' is {address:?}: {source}; write HOST:PORT")]
-    Address { address: String, source: InvalidAddress },
     #[error("'Method' is '{}'; set one such as GET", logged_name(.0.as_bytes()))]
     Method(String),
     #[error("the header '{}' has a character that HTTP does not allow; remove it", logged_name(.0.as_bytes()))]
     Header(String),
     #[error("'Header' and 'Body' have more than {REQUEST_MAX} bytes; shorten them")]
     LongRequest,
-    #[error(transparent)]
-    Request(#[from] InvalidRequest),
 }
 
 /// The ID that Consul's clients compute for the check at `index` of the `count` checks of a service.
@@ -153,28 +177,31 @@ impl ConsulCheck {
         if origin == Origin::Client && !self.args.is_empty() {
             return Err(InvalidConsulCheck::CommandOfClient);
         }
-        if self.http.len().max(self.tcp.len()) > TARGET_MAX {
-            return Err(InvalidConsulCheck::LongTarget);
+        self.validate_targets()?;
+        if self.failures_before_warning.is_some_and(|count| count.get() > self.failures_before_critical) {
+            return Err(InvalidConsulCheck::LateWarning);
         }
 
-        let is_set =
-            [!self.http.is_empty(), !self.tcp.is_empty(), !self.args.is_empty(), !is_unset(&self.ttl)];
-        let (name, kind) = match is_set {
-            [false, false, false, false] if self.is_alias() => ("alias", self.alias()),
-            _ if self.is_alias() => return Err(InvalidConsulCheck::Kind),
-            [true, false, false, false] => ("http", self.attempts(self.request()?, TIMEOUT_DEFAULT)?),
-            [false, true, false, false] => ("tcp", self.attempts(self.connection()?, TIMEOUT_DEFAULT)?),
-            [false, false, true, false] => {
-                ("script", self.attempts(Test::Program(self.args.clone()), PROGRAM_TIMEOUT_DEFAULT)?)
-            }
-            [false, false, false, true] => ("ttl", self.reports()?),
-            _ => return Err(InvalidConsulCheck::Kind),
+        let has_ttl = !self.ttl.to_std().is_zero();
+        let (name, kind) = match (self.test()?, has_ttl, self.is_alias()) {
+            (Some((name, test)), false, false) => (name, self.attempts(test)?),
+            (None, true, false) => ("ttl", self.reports()?),
+            (None, false, true) => ("alias", self.alias()),
+            (None, false, false) => return Err(InvalidConsulCheck::NoKind),
+            _ => return Err(InvalidConsulCheck::TwoKinds),
         };
 
         let time = self.deregister_critical_service_after.to_std();
         let remove_after = if time.is_zero() { None } else { Some(time.max(REMOVE_AFTER_MIN)) };
         let details = CheckDetails { title: self.name.clone(), notes: self.notes.clone(), kind: name.into() };
-        Ok(ServiceCheck { name: self.id.clone(), kind, remove_after, details: Some(Box::new(details)) })
+        let output_max = self.output_max_size.map(|size| size.get() as usize);
+        Ok(ServiceCheck {
+            name: self.id.clone(),
+            kind,
+            remove_after,
+            output_max,
+            details: Some(Box::new(details)),
+        })
     }
 
     fn validate_names(&self) -> Result<(), InvalidConsulCheck> {
@@ -185,6 +212,27 @@ impl ConsulCheck {
         }
         if RESERVED_IDS.iter().any(|reserved| self.id.starts_with(reserved)) {
             return Err(InvalidConsulCheck::ReservedId);
+        }
+        Ok(())
+    }
+
+    fn validate_targets(&self) -> Result<(), InvalidConsulCheck> {
+        for (key, text) in [
+            ("HTTP", &self.http),
+            ("TCP", &self.tcp),
+            ("UDP", &self.udp),
+            ("GRPC", &self.grpc),
+            ("H2PING", &self.h2ping),
+            ("TLSServerName", &self.tls_server_name),
+            ("AliasNode", &self.alias_node),
+            ("AliasService", &self.alias_service),
+        ] {
+            if text.len() > TARGET_MAX {
+                return Err(InvalidConsulCheck::LongTarget(key));
+            }
+            if text.contains(|character: char| character.is_ascii_control()) {
+                return Err(InvalidConsulCheck::ControlCharacter(key));
+            }
         }
         Ok(())
     }
@@ -201,27 +249,27 @@ impl ConsulCheck {
         if !is_unset(&self.interval) {
             return Err(InvalidConsulCheck::TtlWithInterval);
         }
-        if self.ttl.to_std() < EVERY_MIN {
-            return Err(InvalidConsulCheck::ShortTtl(self.ttl));
-        }
 
         Ok(Kind::Reports {
-            ttl: self.ttl.to_std(),
+            ttl: self.ttl.to_std().max(EVERY_MIN),
             first_status: self.status.into(),
             on_registration: OnRegistration::KeepsReport,
         })
     }
 
-    fn attempts(&self, test: Test, default_timeout: Duration) -> Result<Kind, InvalidConsulCheck> {
+    fn attempts(&self, test: Test) -> Result<Kind, InvalidConsulCheck> {
         let (interval, timeout) = (self.interval.to_std(), self.timeout.to_std());
         if interval.is_zero() {
             return Err(InvalidConsulCheck::NoInterval);
         }
 
+        let default_timeout =
+            if matches!(test, Test::Program(_)) { PROGRAM_TIMEOUT_DEFAULT } else { TIMEOUT_DEFAULT };
         let check = Check {
             name: self.id.clone(),
             every: interval.max(EVERY_MIN),
             falls: self.failures_before_critical.max(1),
+            warns: self.failures_before_warning.map(NonZeroU32::get),
             rises: self.success_before_passing.max(1),
             timeout: if timeout.is_zero() { default_timeout } else { timeout },
             test,
@@ -229,14 +277,34 @@ impl ConsulCheck {
         Ok(Kind::Attempts { check: Box::new(check), first_status: Some(self.status.into()) })
     }
 
-    fn connection(&self) -> Result<Test, InvalidConsulCheck> {
-        // Consul's checks read `:PORT` as a port of this machine.
-        let is_local = self.tcp.starts_with(':');
-        let address = if is_local { format!("localhost{}", self.tcp) } else { self.tcp.clone() };
+    /// The `Type` of a check that makes attempts, and its test. Of several keys, Consul uses the first in this order.
+    fn test(&self) -> Result<Option<(&'static str, Test)>, InvalidConsulCheck> {
+        let tls = |is_used: bool| is_used.then(|| self.tls());
 
-        validate_address(&address)
-            .map_err(|source| InvalidConsulCheck::Address { address: self.tcp.clone(), source })?;
-        Ok(Test::Tcp(address))
+        Ok(Some(if !self.http.is_empty() {
+            ("http", self.request()?)
+        } else if !self.tcp.is_empty() {
+            let server = Endpoint::parse(&self.tcp, tls(self.tcp_use_tls));
+            ("tcp", or_invalid("TCP", server.map(Test::Connection)))
+        } else if !self.udp.is_empty() {
+            let server = Endpoint::parse(&self.udp, None);
+            ("udp", or_invalid("UDP", server.map(Test::Udp)))
+        } else if !self.grpc.is_empty() {
+            let call = GrpcCheck::parse(&self.grpc, tls(self.grpc_use_tls), Dialect::Consul);
+            ("grpc", or_invalid("GRPC", call.map(Test::Grpc)))
+        } else if !self.args.is_empty() {
+            ("script", Test::Program(self.args.clone()))
+        } else if !self.h2ping.is_empty() {
+            let server = Endpoint::parse(&self.h2ping, tls(self.h2ping_use_tls));
+            ("h2ping", or_invalid("H2PING", server.map(Test::Ping)))
+        } else {
+            return Ok(None);
+        }))
+    }
+
+    fn tls(&self) -> Tls {
+        let trust = if self.tls_skip_verify { Trust::Any } else { Trust::System };
+        Tls { trust, server_name: self.tls_server_name.clone(), dialect: Dialect::Consul }
     }
 
     fn request(&self) -> Result<Test, InvalidConsulCheck> {
@@ -248,7 +316,8 @@ impl ConsulCheck {
         let mut size = method.len() + self.body.len();
         let mut headers = Vec::new();
         for (name, values) in &self.header {
-            for value in values {
+            let is_single = SINGLE_HEADERS.iter().any(|single| single.eq_ignore_ascii_case(name));
+            for (index, value) in values.iter().enumerate() {
                 size += name.len() + value.len();
                 if size > REQUEST_MAX {
                     break;
@@ -256,18 +325,28 @@ impl ConsulCheck {
                 if name.parse::<HeaderName>().is_err() || HeaderValue::from_bytes(value.as_bytes()).is_err() {
                     return Err(InvalidConsulCheck::Header(name.clone()));
                 }
-                headers.push((name.clone(), value.clone()));
+                if !is_single || (index == 0 && !value.is_empty()) {
+                    headers.push((name.clone(), value.clone()));
+                }
             }
         }
         if size > REQUEST_MAX {
             return Err(InvalidConsulCheck::LongRequest);
         }
 
-        // Clients set `TLSSkipVerify` for plain HTTP too.
-        let is_https = self.http.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case("https:"));
-        let trust = if self.tls_skip_verify && is_https { Trust::Any } else { Trust::System };
+        let mut request = match Url::parse(&self.http, Dialect::Consul) {
+            Ok(url) => Request::get(url),
+            Err(cause) => return Ok(Test::Invalid(format!("'HTTP' is not a valid URL: {cause}"))),
+        };
+        request.method = method.to_owned();
+        request.headers = headers;
+        request.body.clone_from(&self.body);
 
-        let request = Request { method: method.to_owned(), headers, body: self.body.clone() };
-        Ok(Test::Http(HttpCheck::new(&self.http, &self.tls_server_name, trust, request, STATUS_RULES)?))
+        let redirects = if self.disable_redirects { Redirects::Fail } else { Redirects::Follow };
+        Ok(Test::Http(Box::new(HttpCheck::new(request, self.tls(), redirects))))
     }
+}
+
+fn or_invalid(key: &str, test: Result<Test, InvalidAddress>) -> Test {
+    test.unwrap_or_else(|error| Test::Invalid(format!("'{key}' is invalid: {error}; write HOST:PORT")))
 }

@@ -57,7 +57,7 @@ pub(crate) struct CheckDetails {
     pub(crate) title: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) notes: String,
-    /// `http`, `tcp`, `ttl` or `script`.
+    /// Consul's `Type`, such as `http` or `ttl`.
     pub(crate) kind: String,
 }
 

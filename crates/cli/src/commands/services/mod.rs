@@ -35,6 +35,8 @@ pub(crate) const COMMAND: Command = Command {
         Flag::list("meta", "KEY=VALUE").help("Give the service this metadata."),
         Flag::text("http", "URL").help("Check the service with requests to this URL."),
         Flag::text("tcp", "HOST:PORT").help("Check the service with connections to this address."),
+        Flag::text("grpc", "TARGET").help("Check the service with gRPC health calls to HOST:PORT or HOST:PORT/SERVICE."),
+        Flag::switch("grpc-tls").help("Use TLS for -grpc."),
         Flag::duration("ttl").help("Let the service fail if it does not report `pass` for this long."),
         Flag::duration("remove-after").help("Remove the service when one of its checks has failed for this long."),
         Flag::text("check", "NAME").help("With pass and fail, report only for the check with this name."),

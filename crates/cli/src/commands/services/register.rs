@@ -7,8 +7,21 @@ use super::*;
 use crate::commands::input::read_file_or_stdin;
 
 /// The flags that describe a service.
-pub(super) const FLAGS: &[&str] =
-    &["name", "port", "id", "address", "weight", "tag", "meta", "http", "tcp", "ttl", "remove-after"];
+pub(super) const FLAGS: &[&str] = &[
+    "name",
+    "port",
+    "id",
+    "address",
+    "weight",
+    "tag",
+    "meta",
+    "http",
+    "tcp",
+    "grpc",
+    "grpc-tls",
+    "ttl",
+    "remove-after",
+];
 /// In bytes, as for a configuration file.
 const FILE_MAX: u64 = 16 << 20;
 
@@ -97,14 +110,21 @@ fn meta(flags: &Flags) -> Result<BTreeMap<String, String>> {
     Ok(meta)
 }
 
-/// One check for each of `-http`, `-tcp` and `-ttl`.
+/// One check for each of `-http`, `-tcp`, `-grpc` and `-ttl`.
 fn checks(flags: &Flags) -> Result<Vec<Value>> {
-    let kinds = ["http", "tcp", "ttl"].into_iter();
+    let kinds = ["http", "tcp", "grpc", "ttl"].into_iter();
     let mut checks: Vec<_> = kinds.filter_map(|kind| Some(json!({kind: flags.given(kind)?}))).collect();
+
+    if let Some(has_tls) = flags.given("grpc-tls") {
+        let Some(check) = checks.iter_mut().find(|check| check.get("grpc").is_some()) else {
+            return Err(Failure::Usage("-grpc-tls needs -grpc.".into()));
+        };
+        check["grpc_tls"] = has_tls;
+    }
 
     if let Some(time) = flags.given("remove-after") {
         if checks.is_empty() {
-            return Err(Failure::Usage("-remove-after needs a check: -http, -tcp or -ttl.".into()));
+            return Err(Failure::Usage("-remove-after needs a check: -http, -tcp, -grpc or -ttl.".into()));
         }
         checks.iter_mut().for_each(|check| check["remove_after"] = time.clone());
     }

@@ -11,14 +11,14 @@ use crate::remote::duration_text::{self, is_unset};
 /// A check of a node or of a service, as written. An empty text means that a key is not set.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema))]
-#[serde(default, deny_unknown_fields, expecting = "an object with a name and one of http, tcp and run")]
+#[serde(default, deny_unknown_fields, expecting = "an object with a name and one of http, tcp, grpc and run")]
 #[non_exhaustive]
 pub struct CheckSettings {
     /// A check of a service needs none: the default is its kind, such as `http`, then `http-2`.
     pub name: String,
     /// A URL that must answer with a status from 200 to 399.
     pub http: String,
-    /// The name in the `Host` header and in the certificate, if it is not the host of `http`.
+    /// The name in the `Host` header and in the certificate, if it is not the host of `http` or `grpc`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub server_name: String,
     /// A PEM file with the authorities to trust in place of the system's. Only a configuration file can set it.
@@ -29,6 +29,12 @@ pub struct CheckSettings {
     pub tls_skip_verify: bool,
     /// `HOST:PORT`, which must accept a connection.
     pub tcp: String,
+    /// `HOST:PORT` or `HOST:PORT/SERVICE`, for which the standard health call of gRPC must return `SERVING`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub grpc: String,
+    /// Whether the connection of `grpc` has TLS.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub grpc_tls: bool,
     /// A command that must exit with 0. Only a configuration file can set it.
     pub run: String,
     /// Only for a service: the check fails if the application sends no report for this long, such as `30s`.
@@ -63,6 +69,8 @@ impl Default for CheckSettings {
             tls_ca_file: String::new(),
             tls_skip_verify: false,
             tcp: String::new(),
+            grpc: String::new(),
+            grpc_tls: false,
             run: String::new(),
             ttl: GoDuration::default(),
             remove_after: GoDuration::default(),

@@ -1,10 +1,11 @@
 //! Reads the keys of a check.
 
+use std::num::NonZeroU32;
+
 use super::{Object, Rejection, Unsupported, or_default};
 use crate::config::consul::check::ConsulCheck;
 
-/// The keys that select a kind of check that the agent cannot run.
-const OTHER_KINDS: [&str; 5] = ["GRPC", "H2PING", "UDP", "OSService", "TCPUseTLS"];
+const SWITCH: &str = "true or false";
 /// The keys that run a command in a shell or in a container.
 const COMMAND_KINDS: [&str; 2] = ["Script", "DockerContainerID"];
 
@@ -12,13 +13,18 @@ pub(super) fn read(object: &mut Object) -> Result<ConsulCheck, Rejection> {
     if let Some(key) = COMMAND_KINDS.into_iter().find(|key| object.has(key)) {
         return Err(Rejection::Command(key));
     }
-    if let Some(key) = OTHER_KINDS.into_iter().find(|key| object.has(key)) {
-        return Err(Unsupported::Kind(key).into());
+    if object.has("OSService") {
+        return Err(Unsupported::Kind("OSService").into());
     }
+    // Consul uses it only in a container.
+    object.take("Shell");
 
     let (id, check_id) = (object.text("ID")?, object.text("CheckID")?);
     let mut args: Vec<String> = object.read("Args", "a list of texts")?;
     args.extend(object.read::<Vec<String>>("ScriptArgs", "a list of texts")?);
+
+    let h2ping = object.text("H2PING")?;
+    let h2ping_use_tls = object.read::<Option<bool>>("H2PingUseTLS", SWITCH)?.unwrap_or(!h2ping.is_empty());
 
     Ok(ConsulCheck {
         id: or_default(check_id, || id),
@@ -29,9 +35,16 @@ pub(super) fn read(object: &mut Object) -> Result<ConsulCheck, Rejection> {
         method: object.text("Method")?,
         header: object.read("Header", "an object whose values are lists of texts")?,
         body: object.text("Body")?,
+        disable_redirects: object.read("DisableRedirects", SWITCH)?,
         tls_server_name: object.text("TLSServerName")?,
-        tls_skip_verify: object.read("TLSSkipVerify", "true or false")?,
+        tls_skip_verify: object.read("TLSSkipVerify", SWITCH)?,
         tcp: object.text("TCP")?,
+        tcp_use_tls: object.read("TCPUseTLS", SWITCH)?,
+        udp: object.text("UDP")?,
+        grpc: object.text("GRPC")?,
+        grpc_use_tls: object.read("GRPCUseTLS", SWITCH)?,
+        h2ping,
+        h2ping_use_tls,
         args,
         alias_node: object.text("AliasNode")?,
         alias_service: object.text("AliasService")?,
@@ -39,7 +52,15 @@ pub(super) fn read(object: &mut Object) -> Result<ConsulCheck, Rejection> {
         interval: object.time("Interval")?,
         timeout: object.time("Timeout")?,
         deregister_critical_service_after: object.time("DeregisterCriticalServiceAfter")?,
-        success_before_passing: object.read("SuccessBeforePassing", "a number")?,
-        failures_before_critical: object.read("FailuresBeforeCritical", "a number")?,
+        success_before_passing: count(object, "SuccessBeforePassing")?,
+        failures_before_critical: count(object, "FailuresBeforeCritical")?,
+        failures_before_warning: NonZeroU32::new(count(object, "FailuresBeforeWarning")?),
+        output_max_size: NonZeroU32::new(object.read("OutputMaxSize", "a number of bytes")?),
     })
+}
+
+/// A negative number of attempts has the effect of 0.
+fn count(object: &mut Object, key: &'static str) -> Result<u32, Rejection> {
+    let number: i64 = object.read(key, "a number")?;
+    Ok(number.max(0).try_into().unwrap_or(u32::MAX))
 }

@@ -1,0 +1,106 @@
+//! The server of a check, and a connection to it with or without TLS.
+
+use std::time::Duration;
+
+use serfdom_client::{AddressError, split_host_port};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, sink};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::connect::connect;
+use super::tls::{self, Protocol, Tls};
+use super::url::{bracketed, without_zone};
+use crate::support::text::os_error;
+
+/// How long a check waits for the orderly end of a connection.
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
+
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Endpoint {
+    /// A name or an IP address, without brackets.
+    pub(super) host: String,
+    pub(super) port: u16,
+    pub(super) tls: Option<Tls>,
+}
+
+/// The address of a check is not `HOST:PORT`.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidAddress {
+    #[error(transparent)]
+    Malformed(#[from] AddressError),
+    #[error("the port is 0")]
+    PortZero,
+}
+
+impl Endpoint {
+    /// Parses `HOST:PORT`. Without a host, it is a port of this machine.
+    pub(crate) fn parse(address: &str, tls: Option<Tls>) -> Result<Self, InvalidAddress> {
+        let (host, port) = split_host_port(address)?;
+        if port == 0 {
+            return Err(InvalidAddress::PortZero);
+        }
+
+        let host = if host.is_empty() { "localhost" } else { host };
+        Ok(Self { host: host.to_owned(), port, tls })
+    }
+
+    pub(super) fn address(&self) -> String {
+        format!("{}:{}", bracketed(&self.host), self.port)
+    }
+
+    /// The name that the certificate must have.
+    pub(super) fn server_name(&self) -> &str {
+        match &self.tls {
+            Some(tls) if !tls.server_name.is_empty() => &tls.server_name,
+            _ => without_zone(&self.host),
+        }
+    }
+
+    /// Opens a connection, and closes it.
+    pub(super) async fn attempt(&self) -> Result<(), String> {
+        let stream = self.open(Protocol::Unknown).await?;
+        if self.tls.is_some() {
+            tokio::spawn(close(stream));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn open(&self, protocol: Protocol) -> Result<Box<dyn Stream>, String> {
+        let Some(tls) = &self.tls else { return Ok(Box::new(self.connect().await?)) };
+
+        let name = tls.handshake_name(self.server_name()).map_err(|error| tls.describe_setup(&error))?;
+        let connector = tls.connector(protocol).await.map_err(|error| tls.describe_setup(&error))?;
+
+        match connector.connect(name, self.connect().await?).await {
+            Ok(stream) => Ok(Box::new(stream)),
+            Err(error) => Err(format!(
+                "TLS with {} failed: {}",
+                self.address(),
+                tls::describe(&error, tls.dialect, protocol)
+            )),
+        }
+    }
+
+    async fn connect(&self) -> Result<TcpStream, String> {
+        let connected = connect(&self.host, self.port).await;
+        let stream = connected
+            .map_err(|error| format!("cannot connect to {}: {}", self.address(), os_error(&error)))?;
+
+        // A request would otherwise wait for the acknowledgment of a handshake.
+        let _ = stream.set_nodelay(true);
+        Ok(stream)
+    }
+}
+
+/// Ends a connection, and reads what the server still sends. Unread data would make the system reset it.
+pub(super) async fn close(mut stream: impl Stream) {
+    let closing = async {
+        stream.shutdown().await?;
+        copy(&mut stream, &mut sink()).await
+    };
+    let _ = timeout(CLOSE_TIMEOUT, closing).await;
+}

@@ -1,0 +1,45 @@
+//! The attempts of a UDP check.
+
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
+
+use tokio::io::Interest;
+use tokio::net::UdpSocket;
+use tokio::time::{Instant, timeout};
+
+use super::connect::resolve;
+use super::endpoint::Endpoint;
+use crate::support::text::os_error;
+
+/// Sends an empty datagram. Most servers ignore it, so only an error within `limit` is a failure.
+pub(super) async fn attempt(server: &Endpoint, limit: Duration) -> Result<(), String> {
+    let result = exchange(server, limit).await;
+    result.map_err(|error| format!("cannot reach {} over UDP: {}", server.address(), os_error(&error)))
+}
+
+async fn exchange(server: &Endpoint, limit: Duration) -> io::Result<()> {
+    let start = Instant::now();
+    let addresses = timeout(limit, resolve(&server.host, server.port)).await??;
+
+    // No handshake shows which address works, and more servers listen on IPv4.
+    let address = addresses.into_iter().min_by_key(|address| address.is_ipv6()).ok_or(ErrorKind::NotFound)?;
+    let local: IpAddr =
+        if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+
+    let socket = UdpSocket::bind((local, 0)).await?;
+    socket.connect(address).await?;
+    socket.send(&[]).await?;
+
+    let time_left = limit.saturating_sub(start.elapsed());
+    let _ = timeout(time_left, socket.ready(Interest::READABLE | Interest::ERROR)).await;
+    if let Some(error) = socket.take_error()? {
+        return Err(error);
+    }
+
+    // Windows reports a closed port only to a read.
+    match socket.try_recv(&mut [0]) {
+        Err(error) if error.kind() == ErrorKind::ConnectionReset => Err(error),
+        _ => Ok(()),
+    }
+}
