@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod containers;
 mod mdns;
 mod model;
 mod node;
@@ -28,6 +29,7 @@ mod rpc_client;
 #[path = "../../crates/proto/tests/proto/wire/arbitrary.rs"]
 mod wire;
 
+pub use containers::labels;
 pub use mdns::mdns;
 pub use node::node;
 pub use state_file::state_file;
@@ -37,9 +39,10 @@ pub use trust::{records, trust};
 pub type Target = fn(&[u8]);
 
 /// Name and function of each target.
-pub const TARGETS: [(&str, Target); 13] = [
+pub const TARGETS: [(&str, Target); 14] = [
     ("codec", codec),
     ("compressed", compressed),
+    ("labels", labels),
     ("mdns", mdns),
     ("node", node),
     ("packet", packet),
@@ -125,5 +128,5 @@ mod tests {
         };
     }
 
-    targets!(codec compressed mdns node packet queries records rpc sealed snapshot state_file stream trust);
+    targets!(codec compressed labels mdns node packet queries records rpc sealed snapshot state_file stream trust);
 }

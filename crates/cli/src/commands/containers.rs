@@ -1,15 +1,17 @@
 //! `serf containers`: registers the labelled containers of Docker or Podman as services of the agent's node.
 //!
-//! `follower` keeps an `inventory` of the containers from the `engine`. `plan` turns it into services by their `labels`,
+//! `follower` keeps an `inventory` of the containers from the `engine`. `plan` turns it into services with the `parser`,
 //! and `registrar` sends the difference to the agent. The two sides never wait for each other.
 
 #[cfg(test)]
 mod arbitrary;
+mod attributes;
 mod container;
 mod engine;
 mod follower;
 mod inventory;
-mod labels;
+mod label;
+mod parser;
 mod plan;
 mod problems;
 mod registrar;

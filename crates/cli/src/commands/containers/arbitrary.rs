@@ -6,7 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use serde_json::{Value, json};
 
 use super::container::{Container, Labels};
-use super::labels::{SERVICES_MAX, Validate, parse};
+use super::label::SERVICES_MAX;
+use super::parser::{Validate, parse};
 
 pub(super) const NODE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
 

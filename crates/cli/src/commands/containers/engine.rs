@@ -18,7 +18,7 @@ use serfdom_client::os_error;
 use tokio::time::timeout;
 
 use super::container::{Container, Labels, State};
-use super::labels::is_labelled;
+use super::parser::is_labelled;
 
 /// An engine that starts many containers can take this long for a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);

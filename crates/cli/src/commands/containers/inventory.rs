@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chrono::{DateTime, TimeDelta, Utc};
 
 use super::container::{Container, SIGKILL, State};
-use super::labels::is_labelled;
+use super::parser::is_labelled;
 
 /// A container that still runs this long after the signal to stop has ignored it, and returns into service.
 pub(super) const STOP_MAX: TimeDelta = TimeDelta::minutes(10);

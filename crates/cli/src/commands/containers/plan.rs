@@ -8,7 +8,7 @@ use serfdom_client::remote::services::ServiceSettings;
 
 use super::container::State;
 use super::inventory::{Entry, Inventory};
-use super::labels;
+use super::parser::parse;
 
 #[derive(Default)]
 pub(super) struct Plan {
@@ -49,7 +49,7 @@ impl Plan {
 
     fn add(&mut self, Entry { container, state, .. }: Entry<'_>, node: IpAddr) {
         let name = container.name();
-        let parsed = match labels::parse(container, node, validate) {
+        let parsed = match parse(container, node, validate) {
             Ok(parsed) => parsed,
             Err(error) => return self.errors.push(format!("container '{name}' is not registered: {error}")),
         };

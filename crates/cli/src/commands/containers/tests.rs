@@ -7,7 +7,8 @@ use serfdom_agent::remote::services::validate;
 use super::arbitrary::{self, NODE, container, document};
 use super::container::State;
 use super::inventory::{Inventory, STOP_MAX};
-use super::labels::{LABELS_MAX, Parsed, SERVICES_MAX, parse};
+use super::label::{LABELS_MAX, SERVICES_MAX};
+use super::parser::{Parsed, parse};
 use super::plan::Plan;
 
 const ONE: &str = "80=0.0.0.0:3000";

@@ -4,61 +4,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
 
-use serfdom_client::remote::services::{CheckSettings, GoDuration, ServiceSettings};
+use serfdom_client::remote::services::ServiceSettings;
 
+use super::attributes::{Attributes, apply, check_options};
 use super::container::{Binding, Container, Labels, Port};
-
-/// Maximum size of the labels that count, in bytes. A service must fit into 64 KiB of JSON.
-pub(super) const LABELS_MAX: usize = 32 << 10;
-/// Maximum number of services of a container. A published range can have thousands of ports.
-pub(super) const SERVICES_MAX: usize = 256;
-/// The characters of a label that a message shows.
-const SHOWN_MAX: usize = 160;
-/// As in registrator.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-
-const SERVICE: &str = "SERVICE_";
-const TRAEFIK: &str = "traefik.";
+use super::label::{
+    InvalidContainer, LABELS_MAX, Label, Reason, Result, SERVICE, SERVICES_MAX, TRAEFIK, with_prefix,
+};
 
 /// The rules of the agent for a service.
 pub(super) type Validate = fn(&ServiceSettings) -> Result<(), String>;
-
-/// Why a container has no services, and what to do.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum InvalidContainer {
-    #[error("label {label}: {reason}")]
-    Label { label: String, reason: Reason },
-    #[error("its labels have {0} bytes, and the limit is {LABELS_MAX}; remove some")]
-    TooLarge(usize),
-    #[error("it has {0} ports, and the limit is {SERVICES_MAX}; select one with the label SERVICE_PORT")]
-    TooManyPorts(usize),
-    #[error("it has no port; publish one with -p, or set the label SERVICE_PORT in the network of the host")]
-    NoPort,
-    #[error(transparent)]
-    Other(#[from] Reason),
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Reason {
-    #[error("set {0}")]
-    Expected(&'static str),
-    #[error("a label cannot define this check; use SERVICE_CHECK_HTTP, SERVICE_CHECK_TCP or a HEALTHCHECK")]
-    UnknownCheck,
-    #[error("port {0} of the container is not published; add -p {0}")]
-    Unpublished(Port),
-    #[error(
-        "port {port} is published only on {bound}, and other machines connect to {node}; publish it there"
-    )]
-    Unreachable { port: Port, bound: String, node: IpAddr },
-    #[error("several ports have this ID; set it for one, as in SERVICE_80_ID")]
-    SharedId,
-    #[error("{0}")]
-    Rejected(String),
-}
-
-type Result<T, E = InvalidContainer> = std::result::Result<T, E>;
 
 #[derive(Debug, Default)]
 pub(super) struct Parsed {
@@ -101,74 +57,6 @@ pub(super) fn parse(container: &Container, node: IpAddr, validate: Validate) -> 
 
     let parser = Parser { container, ports: container.ports(), attributes, node, validate };
     parser.services()
-}
-
-#[derive(Clone, Copy)]
-struct Label<'a> {
-    key: &'a str,
-    value: &'a str,
-}
-
-/// Labels by the end of their keys in lower case, such as `name`.
-type Attributes<'a> = BTreeMap<String, Label<'a>>;
-
-fn with_prefix<'a>(labels: &'a Labels, prefix: &'static str) -> impl Iterator<Item = Label<'a>> {
-    let selected = labels.iter().filter(move |(key, _)| key.starts_with(prefix));
-    selected.map(|(key, value)| Label { key, value: value.trim() })
-}
-
-impl Label<'_> {
-    fn shown(self) -> String {
-        let text = format!("{}={}", self.key, self.value);
-        let cut: String = text.chars().take(SHOWN_MAX).collect();
-        format!("{cut:?}{}", if cut.len() < text.len() { "..." } else { "" })
-    }
-
-    fn error(self, reason: Reason) -> InvalidContainer {
-        InvalidContainer::Label { label: self.shown(), reason }
-    }
-
-    fn expected(self, what: &'static str) -> InvalidContainer {
-        self.error(Reason::Expected(what))
-    }
-
-    fn is_off(self) -> bool {
-        ["", "0", "false"].iter().any(|word| self.value.eq_ignore_ascii_case(word))
-    }
-
-    /// Splits `SERVICE_80_NAME` into 80 and `name`.
-    fn attribute(self) -> Result<(Option<u16>, String)> {
-        let rest = &self.key[SERVICE.len()..];
-        let (first, name) = rest.split_once('_').unwrap_or((rest, ""));
-        if !first.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Ok((None, rest.to_ascii_lowercase()));
-        }
-
-        match Port::parse(first) {
-            Some(port) if !name.is_empty() && !name.eq_ignore_ascii_case("port") => {
-                Ok((Some(port.number), name.to_ascii_lowercase()))
-            }
-            _ => Err(self.expected("a key such as SERVICE_NAME, or SERVICE_80_NAME for port 80")),
-        }
-    }
-
-    fn port(self) -> Result<Port> {
-        Port::parse(self.value).ok_or_else(|| self.expected("a port of the container, from 1 to 65535"))
-    }
-
-    fn duration(self) -> Result<GoDuration> {
-        let time = self.value.parse::<GoDuration>().ok().filter(|time| time.as_nanos() > 0);
-        time.ok_or_else(|| self.expected("a time with its unit, such as 5s"))
-    }
-
-    /// The port of the container, if this label selects one for Traefik.
-    fn traefik_port(self) -> Result<Option<Port>> {
-        let key = self.key.to_ascii_lowercase();
-        if !key.ends_with(".loadbalancer.server.port") {
-            return Ok(None);
-        }
-        Ok(Some(Port { is_udp: key.starts_with("traefik.udp."), ..self.port()? }))
-    }
 }
 
 struct Parser<'a> {
@@ -394,92 +282,4 @@ impl<'a> Parser<'a> {
         }
         Ok(tags)
     }
-}
-
-/// Takes the labels that apply to each check of a service.
-fn check_options(attributes: &mut Attributes<'_>, warnings: &mut BTreeSet<String>) -> Result<CheckSettings> {
-    let mut check = CheckSettings::default();
-    // As in Consul, one attempt decides.
-    (check.falls, check.rises, check.every) = (1, 1, CHECK_INTERVAL.into());
-
-    if let Some(label) = attributes.remove("check_interval") {
-        check.every = label.duration()?;
-    }
-    if let Some(label) = attributes.remove("check_timeout") {
-        check.timeout = label.duration()?;
-    }
-    check.tls_skip_verify = attributes.remove("check_tls_skip_verify").is_some_and(|label| !label.is_off());
-
-    for (name, reason) in [
-        ("check_deregister_after", "a service ends with its container"),
-        ("check_initial_status", "the first attempt decides"),
-        ("check_http_method", "the check sends GET"),
-        ("check_https_method", "the check sends GET"),
-    ] {
-        if let Some(label) = attributes.remove(name) {
-            warnings.insert(format!("label {} has no effect: {reason}", label.shown()));
-        }
-    }
-    Ok(check)
-}
-
-/// Applies the label with the attribute `name`.
-fn apply(
-    service: &mut ServiceSettings,
-    name: &str,
-    label: Label<'_>,
-    endpoint: SocketAddr,
-    options: &CheckSettings,
-) -> Result<()> {
-    match name {
-        "address" | "ignore" | "port" => {}
-        "name" => service.name = label.value.to_owned(),
-        "id" => service.id = label.value.to_owned(),
-        "tags" => service.tags = split_tags(label.value),
-        "weight" => {
-            service.weight = label.value.parse().map_err(|_| label.expected("a number from 1 to 65535"))?
-        }
-        _ => match name.strip_prefix("check_") {
-            Some(kind) => service.checks.extend(check(kind, label, endpoint, options)?),
-            None => service.meta.extend([(name.to_owned(), label.value.to_owned())]),
-        },
-    }
-    Ok(())
-}
-
-fn check(
-    kind: &str,
-    label: Label<'_>,
-    endpoint: SocketAddr,
-    options: &CheckSettings,
-) -> Result<Option<CheckSettings>> {
-    let mut check = options.clone();
-    match kind {
-        // Any other beginning could change the host of the URL.
-        "http" | "https" if !label.value.starts_with('/') => {
-            return Err(label.expected("a path, such as /health"));
-        }
-        "http" | "https" => check.http = format!("{kind}://{endpoint}{}", label.value),
-        "tcp" if label.is_off() => return Ok(None),
-        "tcp" => check.tcp = endpoint.to_string(),
-        _ => return Err(label.error(Reason::UnknownCheck)),
-    }
-
-    check.tls_skip_verify &= kind == "https";
-    Ok(Some(check))
-}
-
-/// Splits at each comma that does not follow a backslash.
-fn split_tags(text: &str) -> Vec<String> {
-    let mut tags = Vec::<String>::new();
-    for piece in text.split(',') {
-        match tags.last_mut().filter(|last| last.ends_with('\\')) {
-            Some(last) => {
-                last.pop();
-                last.extend([",", piece]);
-            }
-            None => tags.push(piece.to_owned()),
-        }
-    }
-    tags.iter().map(|tag| tag.trim().to_owned()).filter(|tag| !tag.is_empty()).collect()
 }
