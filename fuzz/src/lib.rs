@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod containers;
+mod filter;
 mod mdns;
 mod model;
 mod node;
@@ -30,6 +31,7 @@ mod rpc_client;
 mod wire;
 
 pub use containers::labels;
+pub use filter::filter;
 pub use mdns::mdns;
 pub use node::node;
 pub use state_file::state_file;
@@ -39,9 +41,10 @@ pub use trust::{records, trust};
 pub type Target = fn(&[u8]);
 
 /// Name and function of each target.
-pub const TARGETS: [(&str, Target); 14] = [
+pub const TARGETS: [(&str, Target); 15] = [
     ("codec", codec),
     ("compressed", compressed),
+    ("filter", filter),
     ("labels", labels),
     ("mdns", mdns),
     ("node", node),
@@ -128,5 +131,5 @@ mod tests {
         };
     }
 
-    targets!(codec compressed labels mdns node packet queries records rpc sealed snapshot state_file stream trust);
+    targets!(codec compressed filter labels mdns node packet queries records rpc sealed snapshot state_file stream trust);
 }

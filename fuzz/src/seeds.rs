@@ -53,6 +53,7 @@ pub fn of(target: &str) -> Seeds {
         "rpc" => conversations(),
         "snapshot" => snapshots(),
         "state_file" => crate::state_file::seeds(),
+        "filter" => crate::filter::seeds(),
         "labels" => crate::containers::seeds(),
         "node" => crate::node::seeds(),
         "records" => crate::trust::record_seeds(),

@@ -113,10 +113,9 @@ def checks_of_the_node(request: str, consul: Record, ours: Record) -> None:
 
 @difference
 def refusals(request: str, consul: Record, ours: Record) -> None:
-    """What needs a quorum gets 501, and `filter` gets 400. An approximation would give wrong results."""
-    status = 501 if re.search(r"^(GET|PUT) (session|txn|query)|[?&](cas|acquire|release)=", request) else None
-    if status := 400 if "filter=" in request else status:
-        assert ours["status"] == status and ours["body"], f"{request}: {ours}"
+    """What needs a quorum gets 501. An approximation would give wrong results."""
+    if re.search(r"^PUT (session|txn)|^(PUT|DELETE) .*[?&](cas|acquire|release)=", request):
+        assert ours["status"] == 501 and ours["body"], f"{request}: {ours}"
         replace(consul, ours)
 
 
@@ -299,7 +298,6 @@ def bad_input(s: Script) -> None:
 
 
 def refused(s: Script) -> None:
-    s.get("session/list", "query", "health/service/web?filter=Service.Port==80")
     s.put("session/create", {})
     s.put("txn", [])
     for query in "cas=0", "acquire=00000000-0000-0000-0000-000000000000", "release=00000000-0000-0000-0000-000000000000":

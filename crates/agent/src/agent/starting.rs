@@ -266,7 +266,9 @@ impl Starting {
         let servers = Servers {
             rpc,
             http: http.map(|listener| HttpServer::start(core.clone(), listener, token)),
-            consul: consul.map(|listener| consul::start(core.clone(), listener, token, datacenter)),
+            consul: consul.map(|listener| {
+                consul::start(core.clone(), listener, token, datacenter, config.node.data_dir.as_deref())
+            }),
             dns: dns.map(|sockets| DnsServer::start(core.clone(), sockets, dns_datacenter)),
         };
 

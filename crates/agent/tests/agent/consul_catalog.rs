@@ -30,6 +30,9 @@ fn parameters_select_announced_instances_and_those_of_tags() {
     assert_eq!(get(&api, "/v1/catalog/datacenters").json(), json!(["dc1"]));
     assert_eq!(get(&api, "/v1/catalog/node/c").json(), Value::Null);
 
+    wait_column(&api, "/v1/coordinate/nodes", "/Node", &json!(["a", "b"]));
+    wait_column(&api, "/v1/coordinate/node/b", "/Node", &json!(["b"]));
+
     let ids = column(&get(&api, "/v1/catalog/nodes"), "/ID");
     let by_id = get(&api, &format!("/v1/catalog/node/{}", ids[1].as_str().expect("a text")));
     assert_eq!(by_id.json()["Node"]["Node"], "b");
@@ -50,7 +53,7 @@ fn wrong_request_gets_a_sentence() {
         ("GET /v1/catalog/nodes?index=x", 400, "'index' is 'x'"),
         ("GET /v1/catalog/nodes?index=1&wait=10", 400, "'wait' is '10'"),
         ("GET /v1/health/service/web?passing=maybe", 400, "'passing' is 'maybe'"),
-        ("GET /v1/catalog/datacenters?filter=a", 400, "'filter'"),
+        ("GET /v1/catalog/service/none?filter=a==1", 400, "position 1: unknown selector 'a'"),
         ("GET /v1/catalog/nodes?ns=a", 400, "'ns' is 'a'"),
         ("GET /v1/catalog/nodes?stale&consistent", 400, "exclude each other"),
         ("GET /v1/catalog/nodes?dc=dc1", 500, "only 'east'"),

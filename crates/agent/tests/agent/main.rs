@@ -2,6 +2,7 @@
 
 mod consul_catalog;
 mod consul_dns;
+mod consul_indexes;
 mod consul_kv;
 mod consul_register;
 mod deprecated;

@@ -33,10 +33,15 @@ fn change_wakes_only_the_queries_whose_result_differs() {
     let before = ["web", "db"].map(|name| index(&get(&api, &format!("/v1/health/service/{name}"))));
 
     let woken = [(); 3].map(|()| block(&api, "/v1/health/service/web?"));
-    let others =
-        ["health/service/db?", "health/service/web?tag=v2", "health/service/none?", "catalog/nodes?"];
+    let others = [
+        "health/service/db?",
+        "health/service/web?tag=v2",
+        "health/service/none?",
+        "catalog/nodes?",
+        "health/service/web?filter=Service.Port==1",
+    ];
     let others = others.map(|url| block(&api, &format!("/v1/{url}")));
-    wait_open(&agent, 7);
+    wait_open(&agent, 8);
 
     reload(&agent, &json!({"consul_addr": ":0", "services": services(81)}));
     for reply in woken.map(read_reply) {
@@ -44,7 +49,7 @@ fn change_wakes_only_the_queries_whose_result_differs() {
         assert!(index(&reply) > before[0] && reply.has("x-consul-knownleader: true"));
     }
     assert_eq!(index(&get(&api, "/v1/health/service/db")), before[1]);
-    wait_open(&agent, 4);
+    wait_open(&agent, 5);
     wait_metric(&agent, "serf_consul_wakeups_total 3");
 
     let [db, ..] = others;
@@ -59,9 +64,8 @@ fn query_ends_with_its_wait_its_client_or_the_agent() {
     let url = "/v1/catalog/nodes?";
     wait_column(&api, url, "/Node", &json!(["a"]));
     let current = index(&get(&api, url));
-    for parameters in [format!("index={current}&wait=10ms"), format!("index={}", current + 1)] {
-        assert_eq!(index(&get(&api, &format!("{url}{parameters}"))), current);
-    }
+    assert_eq!(index(&get(&api, &format!("{url}index={current}&wait=10ms"))), current);
+    assert!(index(&get(&api, &format!("{url}index={}", current + 1))) > current + 1);
 
     let [closed, half_closed, open] = [(); 3].map(|()| block(&api, url));
     wait_open(&agent, 3);
@@ -92,6 +96,15 @@ fn silent_member_is_critical_only_while_the_guard_lets_it_leave() {
     c.signal("-STOP");
     assert_eq!(column(&read_reply(query), "/Node/Node"), json!(["a"]));
     assert_eq!(column(&get(&api, "/v1/health/node/c"), "/Status"), json!(["critical"]));
+
+    // The guard applies to what a filter selects, and a filter reads the decision of the guard.
+    for (parameters, nodes) in [
+        ("passing&filter=Service.Port==82", json!(["c"])),
+        ("filter=not+Checks.Status==critical", json!(["a"])),
+        ("filter=Checks.Status==critical", json!(["c"])),
+    ] {
+        assert_eq!(column(&get(&api, &format!("/v1/health/service/web?{parameters}")), "/Node/Node"), nodes);
+    }
 
     // The silent member becomes the last instance.
     let query = block(&api, url);

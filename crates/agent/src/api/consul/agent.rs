@@ -7,9 +7,10 @@ use serde_json::json;
 use serfdom::{Member, Tags};
 
 use super::error::{ApiResult, server_error};
+use super::filter::{Filter, shapes};
 use super::objects::node_id;
-use super::refusals::not_implemented;
-use super::request::Context;
+use super::request::{Context, invalid};
+use super::{coordinate, host, status};
 use crate::model::tags;
 use crate::support::text::lossy;
 
@@ -19,7 +20,10 @@ const CONSUL_VERSION: &str = "1.8.0";
 const CONSUL_PROTOCOL: &str = "2";
 
 pub(super) fn routes() -> Router {
-    Router::new().route("/v1/agent/self", get(describe_self)).route("/v1/agent/members", get(list_members))
+    Router::new()
+        .route("/v1/agent/self", get(describe_self))
+        .route("/v1/agent/members", get(list_members))
+        .route("/v1/agent/host", get(host::describe))
 }
 
 #[derive(Serialize)]
@@ -42,10 +46,7 @@ struct MemberObject {
 async fn describe_self(cx: Context) -> ApiResult {
     let node = cx.core().node();
     let member = node.local_member().ok_or_else(|| server_error("the agent is not a member of a cluster"))?;
-    let coordinate = node.coordinate().map_or_else(
-        || json!({}),
-        |it| json!({"Vec": it.vec, "Error": it.error, "Adjustment": it.adjustment, "Height": it.height}),
-    );
+    let coordinate = node.coordinate().as_ref().map_or_else(|| json!({}), coordinate::object);
 
     Ok(cx.json(&json!({
         "Config": {
@@ -59,7 +60,15 @@ async fn describe_self(cx: Context) -> ApiResult {
         "DebugConfig": {"ConnectEnabled": false, "GRPCPort": -1},
         "Coord": coordinate,
         "Member": MemberObject::new(&member, cx.datacenter()),
-        "Stats": {"build": {"program": "serfdom", "version": env!("CARGO_PKG_VERSION")}},
+        "Stats": {
+            "build": {"program": "serfdom", "version": env!("CARGO_PKG_VERSION")},
+            "consul": {
+                "acl": "disabled",
+                "known_servers": "1",
+                "leader_addr": status::own_address(&cx),
+                "server": "false",
+            },
+        },
         "Meta": tags::of(&member),
     })))
 }
@@ -67,8 +76,16 @@ async fn describe_self(cx: Context) -> ApiResult {
 /// Like `serf members`, this is the list that the agent has at the moment, also before it has joined.
 /// As in Consul, it has only the own datacenter, whatever `dc` is.
 async fn list_members(cx: Context) -> ApiResult {
-    if cx.flag("wan")? {
-        return Err(not_implemented("Serfdom has no WAN pool, because it has no servers; ask without 'wan'"));
+    let filter = Filter::of(&cx, shapes::MEMBER)?;
+    if let Some(segment) = cx.value("segment").filter(|name| !matches!(*name, "" | "_all")) {
+        return Err(invalid("segment", segment, "remove it: this agent has no network segments"));
+    }
+
+    // The WAN pool has the servers, and the agent names itself as the only one. In Consul, any value selects it.
+    if cx.value("wan").is_some_and(|value| !value.is_empty()) {
+        let own = cx.core().node().local_member().map(|member| MemberObject::new(&member, cx.datacenter()));
+        let own = own.map(|it| MemberObject { name: format!("{}.{}", it.name, cx.datacenter()), ..it });
+        return Ok(cx.json(&filter.select(own)));
     }
 
     let own_site = cx.api.datacenter.site();
@@ -76,8 +93,8 @@ async fn list_members(cx: Context) -> ApiResult {
 
     let members = cx.core().members();
     let listed = members.iter().filter(|member| is_own(member));
-    let objects: Vec<_> = listed.map(|member| MemberObject::new(member, cx.datacenter())).collect();
-    Ok(cx.json(&objects))
+    let objects = listed.map(|member| MemberObject::new(member, cx.datacenter()));
+    Ok(cx.json(&filter.select(objects)))
 }
 
 impl MemberObject {

@@ -15,10 +15,12 @@ use tokio::sync::{Mutex, SemaphorePermit, watch};
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::sleep;
 
+use super::answer::{Answer, Indexed};
 use super::error::{ApiResult, server_error};
-pub(super) use super::index::Answer;
+use super::floor::Floor;
 use super::index::Indexes;
 use super::request::{Context, invalid};
+use super::revision::{Basis, Comparison};
 use crate::core::Core;
 use crate::telemetry::Telemetry;
 
@@ -26,6 +28,8 @@ use crate::telemetry::Telemetry;
 const WAIT_DEFAULT: Duration = Duration::from_secs(300);
 /// The longest wait, as in Consul. It also frees the query of a client whose machine has disappeared.
 const WAIT_MAX: Duration = Duration::from_secs(600);
+/// The wait of a client whose agents have different results. Without it, the client would ask them without a pause.
+const CONFLICT_WAIT: Duration = Duration::from_secs(1);
 /// A wait is longer by a random part, up to one in this many, so that clients do not return together.
 const JITTER_SHARE: u32 = 16;
 /// A result of more bytes is encoded on another thread, so that the node runs meanwhile.
@@ -51,10 +55,10 @@ pub(super) trait Source: 'static {
     /// Whether the result of a query may have changed. A needless `true` costs an encoding, but wakes no client.
     fn concerns(changes: &Self::Changes, query: &Self::Query) -> bool;
 
-    fn answer(state: &Self::State, query: &Self::Query) -> ApiResult<Answer>;
+    fn answer(state: &Self::State, query: &Self::Query, basis: Basis) -> ApiResult<Indexed>;
 
-    /// Whether the body of the current result has this index. Clients may wait with it instead of that of the header.
-    fn is_own_index(_core: &Core, _query: &Self::Query, _index: u64) -> bool {
+    /// Whether even a small result can take long. It is then encoded on another thread.
+    fn is_costly(_query: &Self::Query) -> bool {
         false
     }
 
@@ -74,44 +78,45 @@ struct Table<S: Source> {
     has_follower: bool,
 }
 
-impl<S: Source> Default for Results<S> {
-    fn default() -> Self {
-        Self(Arc::new(Mutex::new(Table { state: None, indexes: Indexes::default(), has_follower: false })))
-    }
-}
-
 impl<S: Source> Results<S> {
+    pub(super) fn new(floor: Arc<Floor>) -> Self {
+        Self(Arc::new(Mutex::new(Table { state: None, indexes: Indexes::new(floor), has_follower: false })))
+    }
+
     /// Responds with the result of a query. If the client has that result, first waits for another.
     pub(super) async fn read(&self, cx: &Context, query: S::Query) -> ApiResult {
         let known = known_index(cx)?;
         let wait = wait(cx)?;
 
         let mut table = self.0.lock().await;
-        let (index, answer) = table.current(cx, &query).await?;
-        let is_current = |known| known == index || S::is_own_index(cx.core(), &query, known);
-        let changes = if known.is_some_and(is_current) { table.indexes.subscribe(&query) } else { None };
-        let Some(mut changes) = changes else { return Ok(indexed(index, answer)) };
+        let result = table.current(cx, &query, known).await?;
+        let wait = match result.revision.compare(known) {
+            Comparison::Current => wait,
+            Comparison::Conflicting => wait.min(CONFLICT_WAIT),
+            Comparison::Outdated => return Ok(respond(result, known)),
+        };
+        let Some(mut changes) = table.indexes.subscribe(&query) else { return Ok(respond(result, known)) };
 
         let open = OpenQuery::new(cx)?;
         if !table.has_follower {
             table.has_follower = true;
             tokio::spawn(follow(self.0.clone(), cx.core().clone()));
         }
-        drop((table, answer));
+        drop((table, result));
 
         open.wait(cx, &mut changes, wait).await?;
-        let (index, answer) = self.0.lock().await.current(cx, &query).await?;
-        Ok(indexed(index, answer))
+        let result = self.0.lock().await.current(cx, &query, known).await?;
+        Ok(respond(result, known))
     }
 }
 
 impl<S: Source> Table<S> {
-    async fn current(&mut self, cx: &Context, query: &S::Query) -> ApiResult<(u64, Answer)> {
-        // Boxed, because each open query would otherwise keep room for this future.
+    async fn current(&mut self, cx: &Context, query: &S::Query, known: u64) -> ApiResult<Indexed> {
+        // Boxed, because each open query would otherwise keep room for these futures.
         let state = Box::pin(self.advance(cx.core())).await?;
         match self.indexes.get(query) {
-            Some(kept) if !S::is_volatile(query) => Ok(kept),
-            _ => self.encode(state, query, cx.url_length).await,
+            Some(kept) if !S::is_volatile(query) && !kept.revision.is_behind(known) => Ok(kept),
+            _ => Box::pin(self.encode(state, query, cx.url_length, known)).await,
         }
     }
 
@@ -131,14 +136,19 @@ impl<S: Source> Table<S> {
         state: S::State,
         query: &S::Query,
         url_length: usize,
-    ) -> ApiResult<(u64, Answer)> {
-        let answer = if self.indexes.last_size(query).is_some_and(|size| size <= INLINE_MAX) {
-            S::answer(&state, query)?
+        known: u64,
+    ) -> ApiResult<Indexed> {
+        let basis = self.indexes.basis(query, known);
+        let is_small = self.indexes.last_size(query).is_some_and(|size| size <= INLINE_MAX);
+        let result = if is_small && !S::is_costly(query) {
+            S::answer(&state, query, basis)?
         } else {
             let query = query.clone();
-            spawn_blocking(move || S::answer(&state, &query)).await.map_err(server_error)??
+            spawn_blocking(move || S::answer(&state, &query, basis)).await.map_err(server_error)??
         };
-        Ok((self.indexes.set(query, url_length, answer.clone()), answer))
+
+        self.indexes.set(query, url_length, result.clone());
+        Ok(result)
     }
 
     /// Encodes the results that clients wait for, if they may have changed.
@@ -146,7 +156,7 @@ impl<S: Source> Table<S> {
         let state = self.advance(core).await?;
         for query in self.indexes.awaited_and_outdated() {
             // The length of a URL counts only for an unknown query.
-            self.encode(state.clone(), &query, 0).await?;
+            self.encode(state.clone(), &query, 0, 0).await?;
             yield_now().await;
         }
         Ok(())
@@ -197,7 +207,7 @@ impl<'a> OpenQuery<'a> {
         Ok(Self { telemetry, _permit: permit })
     }
 
-    async fn wait(self, cx: &Context, changes: &mut watch::Receiver<u64>, limit: Duration) -> ApiResult<()> {
+    async fn wait(self, cx: &Context, changes: &mut watch::Receiver<()>, limit: Duration) -> ApiResult<()> {
         let _waiting = cx.client.begin_wait();
         tokio::select! {
             biased;
@@ -219,14 +229,14 @@ impl Drop for OpenQuery<'_> {
     }
 }
 
-/// The index of the result that the client has.
-fn known_index(cx: &Context) -> ApiResult<Option<u64>> {
+/// The index of the result that the client has, or 0.
+fn known_index(cx: &Context) -> ApiResult<u64> {
     match cx.value("index") {
         // Spring sends -1 in its first request.
-        None | Some("" | "-1") => Ok(None),
+        None | Some("" | "-1") => Ok(0),
         Some(text) => {
             let remedy = "send the number from the header X-Consul-Index";
-            text.parse().map(Some).map_err(|_| invalid("index", text, remedy))
+            text.parse().map_err(|_| invalid("index", text, remedy))
         }
     }
 }
@@ -236,14 +246,18 @@ fn wait(cx: &Context) -> ApiResult<Duration> {
         None | Some("") => Duration::ZERO,
         Some(text) => {
             let remedy = "use a duration with a unit, such as 30s or 5m";
-            let duration = text.parse::<GoDuration>().ok().filter(|duration| duration.as_nanos() >= 0);
-            duration.ok_or_else(|| invalid("wait", text, remedy))?.to_std()
+            let duration = text.parse::<GoDuration>().map_err(|_| invalid("wait", text, remedy))?;
+            if duration.as_nanos() < 0 { Duration::ZERO } else { duration.to_std() }
         }
     };
 
     let wait = if asked.is_zero() { WAIT_DEFAULT } else { asked.min(WAIT_MAX) };
     let random = u32::from(RandomState::new().hash_one(()) as u16);
     Ok(wait + wait / JITTER_SHARE * random / u32::from(u16::MAX))
+}
+
+fn respond(result: Indexed, known: u64) -> Response {
+    indexed(result.revision.header(known), result.answer)
 }
 
 /// The response with the headers that Consul's clients read.

@@ -4,26 +4,32 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::blocking::Answer;
+use super::answer::Answer;
+use super::error::ApiResult;
+use super::filter::{Filter, shapes};
 use super::objects::{FlatEntry, NodeObject, ServiceObject};
 use super::selection::View;
 use crate::model::instance::Instance;
+use crate::model::node::Node;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct NodeWithServices<'a> {
-    node: NodeObject<'a>,
-    services: BTreeMap<&'a str, ServiceObject<'a>>,
+struct NodeWithServices<'a, S> {
+    node: Option<NodeObject<'a>>,
+    services: S,
 }
 
-pub(super) fn services(view: &View<'_>) -> Answer {
-    let instances = view.instances(|_| true);
+pub(super) fn services(view: &View<'_>) -> ApiResult<Answer> {
+    let filter = view.filter(shapes::FLAT_ENTRY)?;
+    let instances =
+        view.instances(|node, service| filter.matches(|| FlatEntry::new(node, service, view.datacenter())));
+
     let mut tags = BTreeMap::<&str, BTreeSet<&str>>::new();
     for service in instances.iter().map(|instance| instance.service) {
         tags.entry(&service.name).or_default().extend(service.tags.iter().map(|tag| tag.as_str()));
     }
 
-    view.answer(&tags).also_following(&definitions(&instances))
+    Ok(view.answer(&tags).also_following(&definitions(&instances)))
 }
 
 /// Some clients read the instances again only when the index of a list of services or checks rises. As in Consul, each
@@ -33,20 +39,37 @@ pub(super) fn definitions(instances: &[Instance<'_>]) -> Answer {
     Answer::json(&all.collect::<Vec<_>>(), false)
 }
 
-pub(super) fn service(view: &View<'_>, name: &str) -> Answer {
-    let instances = view.instances(|service| service.has_name(name));
+pub(super) fn service(view: &View<'_>, name: &str) -> ApiResult<Answer> {
+    let instances = view.instances(|_, service| service.has_name(name));
     let entries = instances.iter().map(|it| FlatEntry::new(it.node, it.service, view.datacenter()));
-    view.answer(&entries.collect::<Vec<_>>())
+    Ok(view.answer(&view.filter(shapes::FLAT_ENTRY)?.select(entries)))
 }
 
-pub(super) fn nodes(view: &View<'_>) -> Answer {
+pub(super) fn nodes(view: &View<'_>) -> ApiResult<Answer> {
     let nodes = view.nodes().into_iter().map(|node| NodeObject::new(node, view.datacenter()));
-    view.answer(&nodes.collect::<Vec<_>>())
+    Ok(view.answer(&view.filter(shapes::NODE)?.select(nodes)))
 }
 
-pub(super) fn node(view: &View<'_>, name: &str) -> Answer {
-    view.answer(&view.node(name).map(|node| NodeWithServices {
-        node: NodeObject::new(node, view.datacenter()),
-        services: node.services.iter().map(|it| (it.id.as_str(), ServiceObject::new(it))).collect(),
+/// A node with its services by their IDs.
+pub(super) fn node(view: &View<'_>, name: &str) -> ApiResult<Answer> {
+    let filter = view.filter(shapes::SERVICE)?;
+    Ok(view.answer(&view.node(name).map(|node| NodeWithServices {
+        node: Some(NodeObject::new(node, view.datacenter())),
+        services: services_of(node, &filter),
+    })))
+}
+
+/// A node with a list of its services.
+pub(super) fn node_services(view: &View<'_>, name: &str) -> ApiResult<Answer> {
+    let filter = view.filter(shapes::SERVICE)?;
+    let node = view.node(name);
+    Ok(view.answer(&NodeWithServices {
+        node: node.map(|node| NodeObject::new(node, view.datacenter())),
+        services: node.map(|node| Vec::from_iter(services_of(node, &filter).into_values())),
     }))
+}
+
+fn services_of<'a>(node: &'a Node, filter: &Filter) -> BTreeMap<&'a str, ServiceObject<'a>> {
+    let services = node.services.iter().map(|it| (it.id.as_str(), ServiceObject::new(it)));
+    services.filter(|(_, object)| filter.matches(|| object)).collect()
 }

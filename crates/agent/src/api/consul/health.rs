@@ -9,8 +9,10 @@ use serde::Serialize;
 use serfdom::Name;
 use serfdom_client::remote::health::HealthStatus::{Drained, Failed, Failing, Leaving, Left, Unreachable};
 
-use super::blocking::Answer;
+use super::answer::Answer;
 use super::catalog::definitions;
+use super::error::ApiResult;
+use super::filter::shapes;
 use super::objects::{CheckObject, NodeObject, ServiceObject, node_checks, service_checks};
 use super::selection::View;
 use crate::config::consul::status::ConsulStatus::{self, Critical, Passing};
@@ -18,6 +20,7 @@ use crate::model::instance::Instance;
 use crate::model::node::Node;
 use crate::model::outages::withdrawn;
 use crate::model::selection::Errors;
+use crate::model::service::Service;
 
 /// An instance with its node and all its checks.
 #[derive(Serialize)]
@@ -35,43 +38,70 @@ impl<'a> Entry<'a> {
         checks.push(serf_health(node, instance.is_available()));
         checks.extend(service_checks(&node.name, service, errors));
 
-        Self { node: NodeObject::new(node, datacenter), service: ServiceObject::new(service), checks }
+        Self { checks, ..Self::without_checks(node, service, datacenter) }
+    }
+
+    fn without_checks(node: &'a Node, service: &'a Service, datacenter: &'a str) -> Self {
+        Self {
+            node: NodeObject::new(node, datacenter),
+            service: ServiceObject::new(service),
+            checks: Vec::new(),
+        }
     }
 }
 
-pub(super) fn service(view: &View<'_>, name: &str) -> Answer {
+pub(super) fn service(view: &View<'_>, name: &str) -> ApiResult<Answer> {
+    let filter = view.filter(shapes::HEALTH_ENTRY)?;
+
     // The guard must not count on instances that the client does not get.
     let is_passing_only = view.options.is_passing_only;
-    let instances =
-        view.instances(|service| service.has_name(name) && !(is_passing_only && service.is_warning()));
+    let is_candidate =
+        |service: &Service| service.has_name(name) && !(is_passing_only && service.is_warning());
+    // But a filter for checks reads what the guard decides, so it cannot come first.
+    let is_after_guard = filter.reads("Checks");
+    let instances = view.instances(|node, service| {
+        let entry = || Entry::without_checks(node, service, view.datacenter());
+        is_candidate(service) && (is_after_guard || filter.matches(entry))
+    });
 
     let mut entries = Vec::with_capacity(instances.len());
     for instance in instances {
         let entry = Entry::new(instance, view.datacenter(), view.errors());
+        if is_after_guard && !filter.matches(|| &entry) {
+            continue;
+        }
         if !is_passing_only || entry.checks.iter().all(|check| check.status == Passing) {
             entries.push(entry);
         }
     }
-    view.answer(&entries)
+    Ok(view.answer(&entries))
 }
 
-pub(super) fn checks(view: &View<'_>, name: &str) -> Answer {
-    let instances = view.instances(|service| service.has_name(name));
+pub(super) fn checks(view: &View<'_>, name: &str) -> ApiResult<Answer> {
+    let instances = view.instances(|_, service| service.has_name(name));
     let checks = instances.iter().flat_map(|it| service_checks(&it.node.name, it.service, view.errors()));
-    view.answer(&checks.collect::<Vec<_>>())
+    answer_checks(view, checks.collect())
 }
 
-pub(super) fn state(view: &View<'_>, status: &str) -> Answer {
+pub(super) fn state(view: &View<'_>, status: &str) -> ApiResult<Answer> {
     let mut checks = all_checks(view, view.nodes());
     let wanted = ConsulStatus::parse(status);
     checks.retain(|check| status == "any" || Some(check.status) == wanted);
 
-    let answer = view.answer(&checks);
-    if status == "any" { answer.also_following(&definitions(&view.instances(|_| true))) } else { answer }
+    let answer = answer_checks(view, checks)?;
+    Ok(if status == "any" {
+        answer.also_following(&definitions(&view.instances(|_, _| true)))
+    } else {
+        answer
+    })
 }
 
-pub(super) fn node(view: &View<'_>, name: &str) -> Answer {
-    view.answer(&all_checks(view, view.node(name).into_iter().collect()))
+pub(super) fn node(view: &View<'_>, name: &str) -> ApiResult<Answer> {
+    answer_checks(view, all_checks(view, view.node(name).into_iter().collect()))
+}
+
+fn answer_checks(view: &View<'_>, checks: Vec<CheckObject<'_>>) -> ApiResult<Answer> {
+    Ok(view.answer(&view.filter(shapes::CHECK)?.select(checks)))
 }
 
 /// The checks of these members and of their services.

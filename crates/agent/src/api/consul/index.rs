@@ -1,18 +1,16 @@
-//! The index of each result. It is the Unix time in milliseconds at which the agent first saw that result, so it also
-//! rises across a restart. A forgotten result gets a higher index, which costs its client one needless answer.
+//! The index and the answer of each result. A forgotten result gets a higher index, which costs its client one needless
+//! answer.
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::time::{Instant, UNIX_EPOCH};
+use std::sync::Arc;
+use std::time::Instant;
 
-use axum::body::Body;
-use axum::http::StatusCode;
-use axum::http::header::{CONTENT_TYPE, HeaderValue};
-use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
-use serde::Serialize;
 use tokio::sync::watch;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::answer::{Answer, Indexed};
+use super::floor::Floor;
+use super::revision::{Basis, Revision};
 
 /// Maximum size of the encoded results that are kept for further clients, in bytes. One larger result is kept alone.
 const ANSWERS_MAX: usize = 8 << 20;
@@ -21,66 +19,10 @@ const IDLE_MAX: usize = 8 << 20;
 /// The memory of an entry without its URL, in bytes.
 const ENTRY_SIZE: usize = 512;
 
-/// An encoded result. Clones share the body.
-#[derive(Clone, Debug)]
-pub(super) struct Answer {
-    status: StatusCode,
-    content_type: Option<&'static str>,
-    body: Bytes,
-    /// Differs between results that need different indexes.
-    hash: u64,
-}
-
-impl Answer {
-    pub(super) fn json(value: &impl Serialize, is_pretty: bool) -> Self {
-        let mut body = Vec::new();
-        let written = if is_pretty {
-            let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
-            let mut output = serde_json::Serializer::with_formatter(&mut body, formatter);
-            value.serialize(&mut output).map(|()| body.push(b'\n'))
-        } else {
-            serde_json::to_writer(&mut body, value)
-        };
-        written.expect("the objects have string keys");
-
-        Self::new(StatusCode::OK, Some("application/json"), body.into_boxed_slice().into())
-    }
-
-    /// Other members write these bytes, so a browser must not render them.
-    pub(super) fn raw(body: Bytes) -> Self {
-        Self::new(StatusCode::OK, Some("application/octet-stream"), body)
-    }
-
-    pub(super) fn not_found() -> Self {
-        Self::new(StatusCode::NOT_FOUND, None, Bytes::new())
-    }
-
-    /// Makes the index also follow something that the body does not show.
-    pub(super) fn also_following(self, other: &Self) -> Self {
-        Self { hash: xxh3_64_with_seed(&other.hash.to_le_bytes(), self.hash), ..self }
-    }
-
-    fn new(status: StatusCode, content_type: Option<&'static str>, body: Bytes) -> Self {
-        let hash = xxh3_64_with_seed(&body, status.as_u16().into());
-        Self { status, content_type, body, hash }
-    }
-}
-
-impl IntoResponse for Answer {
-    fn into_response(self) -> Response {
-        let mut response = (self.status, Body::from(self.body)).into_response();
-        if let Some(content_type) = self.content_type {
-            response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-        }
-        response
-    }
-}
-
 /// The indexes of the results that clients have asked for, by their query.
 pub(super) struct Indexes<Q> {
     entries: HashMap<Q, Entry>,
-    /// The latest time that the clock has shown. Indexes do not fall if the clock is set back.
-    clock: u64,
+    floor: Arc<Floor>,
     /// The sum of the kept bodies, in bytes.
     answers_size: usize,
     /// The memory of the entries that were added since [`Self::forget_oldest`], in bytes.
@@ -89,8 +31,8 @@ pub(super) struct Indexes<Q> {
 
 struct Entry {
     /// Each receiver is a client that waits.
-    index: watch::Sender<u64>,
-    hash: u64,
+    changes: watch::Sender<()>,
+    revision: Revision,
     answer: Option<Answer>,
     /// Whether the result may have changed since it was encoded.
     is_outdated: bool,
@@ -101,27 +43,31 @@ struct Entry {
 
 impl Entry {
     fn is_awaited(&self) -> bool {
-        self.index.receiver_count() > 0
+        self.changes.receiver_count() > 0
     }
 
     /// Returns the number of bytes that this frees.
     fn drop_answer(&mut self) -> usize {
-        self.answer.take().map_or(0, |answer| answer.body.len())
-    }
-}
-
-impl<Q> Default for Indexes<Q> {
-    fn default() -> Self {
-        Self { entries: HashMap::new(), clock: 1, answers_size: 0, added_size: 0 }
+        self.answer.take().map_or(0, |answer| answer.size())
     }
 }
 
 impl<Q: Clone + Eq + Hash> Indexes<Q> {
-    /// The index and the answer of a query, unless it must be encoded.
-    pub(super) fn get(&mut self, query: &Q) -> Option<(u64, Answer)> {
+    pub(super) fn new(floor: Arc<Floor>) -> Self {
+        Self { entries: HashMap::new(), floor, answers_size: 0, added_size: 0 }
+    }
+
+    /// The result of a query, unless it must be encoded.
+    pub(super) fn get(&mut self, query: &Q) -> Option<Indexed> {
         let entry = self.entries.get_mut(query)?;
         entry.used = Instant::now();
-        Some((*entry.index.borrow(), entry.answer.clone()?))
+        Some(Indexed { answer: entry.answer.clone()?, revision: entry.revision.clone() })
+    }
+
+    /// What the next result of a query follows. `known` is the index of the request, or 0.
+    pub(super) fn basis(&self, query: &Q, known: u64) -> Basis {
+        let previous = self.entries.get(query).map(|entry| entry.revision.clone());
+        Basis { previous, floor: self.floor.get(), known }
     }
 
     /// The size of the last answer to a query, in bytes.
@@ -129,12 +75,11 @@ impl<Q: Clone + Eq + Hash> Indexes<Q> {
         self.entries.get(query).map(|entry| entry.body_size)
     }
 
-    /// Stores the current answer, and returns its index. Wakes the clients of the query if it differs from the last.
-    pub(super) fn set(&mut self, query: &Q, url_length: usize, answer: Answer) -> u64 {
-        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
-        self.clock = self.clock.max(now);
+    /// Stores the current result. Wakes the clients of the query if it differs from the last.
+    pub(super) fn set(&mut self, query: &Q, url_length: usize, Indexed { revision, answer }: Indexed) {
+        self.floor.reserve(revision.index());
 
-        let body_size = answer.body.len();
+        let body_size = answer.size();
         if self.answers_size + body_size > ANSWERS_MAX {
             self.answers_size -= self.entries.values_mut().map(Entry::drop_answer).sum::<usize>();
         }
@@ -144,23 +89,30 @@ impl<Q: Clone + Eq + Hash> Indexes<Q> {
 
         let entry = self.entries.entry(query.clone()).or_insert_with(|| {
             let own_size = ENTRY_SIZE + url_length;
-            self.added_size += own_size;
-            let (index, used) = (watch::Sender::new(self.clock), Instant::now());
-            Entry { index, hash: answer.hash, answer: None, is_outdated: false, body_size, own_size, used }
+            self.added_size += own_size + revision.items_size();
+            Entry {
+                changes: watch::Sender::new(()),
+                revision: revision.clone(),
+                answer: None,
+                is_outdated: false,
+                body_size,
+                own_size,
+                used: Instant::now(),
+            }
         });
-        if entry.hash != answer.hash {
-            entry.index.send_modify(|index| *index = self.clock.max(*index + 1));
+        if entry.revision.hashes != revision.hashes {
+            entry.changes.send_replace(());
         }
 
+        self.added_size += revision.items_size().saturating_sub(entry.revision.items_size());
         self.answers_size = self.answers_size - entry.drop_answer() + body_size;
-        (entry.hash, entry.body_size, entry.is_outdated) = (answer.hash, body_size, false);
+        (entry.revision, entry.body_size, entry.is_outdated) = (revision, body_size, false);
         entry.answer = Some(answer);
-        *entry.index.borrow()
     }
 
-    /// The receiver reports the next change of the index of a query.
-    pub(super) fn subscribe(&self, query: &Q) -> Option<watch::Receiver<u64>> {
-        self.entries.get(query).map(|entry| entry.index.subscribe())
+    /// The receiver reports the next change of the result of a query.
+    pub(super) fn subscribe(&self, query: &Q) -> Option<watch::Receiver<()>> {
+        self.entries.get(query).map(|entry| entry.changes.subscribe())
     }
 
     pub(super) fn mark_outdated(&mut self, is_concerned: impl Fn(&Q) -> bool) {
@@ -182,13 +134,14 @@ impl<Q: Clone + Eq + Hash> Indexes<Q> {
 
     /// Wakes all clients, although no index has changed.
     pub(super) fn wake_all(&self) {
-        self.entries.values().for_each(|entry| entry.index.send_modify(|_| {}));
+        self.entries.values().for_each(|entry| entry.changes.send_replace(()));
     }
 
     /// Keeps the results that clients wait for, and of the others the most recently used, up to [`IDLE_MAX`].
     fn forget_oldest(&mut self) {
         let idle = self.entries.values().filter(|entry| !entry.is_awaited());
-        let mut idle: Vec<_> = idle.map(|entry| (entry.used, entry.own_size)).collect();
+        let mut idle: Vec<_> =
+            idle.map(|entry| (entry.used, entry.own_size + entry.revision.items_size())).collect();
         idle.sort_unstable();
 
         let mut kept = 0;
@@ -200,6 +153,7 @@ impl<Q: Clone + Eq + Hash> Indexes<Q> {
             self.entries.retain(|_, entry| {
                 let is_kept = entry.used > limit || entry.is_awaited();
                 if !is_kept {
+                    self.floor.raise(entry.revision.index());
                     self.answers_size -= entry.drop_answer();
                 }
                 is_kept
@@ -211,7 +165,15 @@ impl<Q: Clone + Eq + Hash> Indexes<Q> {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
+
+    fn set(indexes: &mut Indexes<u32>, query: u32, url_length: usize, answer: Answer) -> u64 {
+        let result = answer.after(indexes.basis(&query, 0));
+        indexes.set(&query, url_length, result.clone());
+        result.revision.index()
+    }
 
     fn text(body: &'static str) -> Answer {
         Answer::raw(Bytes::from_static(body.as_bytes()))
@@ -219,32 +181,34 @@ mod tests {
 
     #[test]
     fn index_rises_only_with_its_own_result() {
-        let mut indexes = Indexes::default();
-        let first = indexes.set(&1, 0, text("a"));
+        let mut indexes = Indexes::new(Arc::default());
+        let first = set(&mut indexes, 1, 0, text("a"));
         let waiting = indexes.subscribe(&1).expect("it is known");
 
-        indexes.set(&2, 0, text("b"));
+        set(&mut indexes, 2, 0, text("b"));
         indexes.mark_outdated(|_| true);
         assert_eq!(indexes.awaited_and_outdated(), [1]);
-        assert_eq!(indexes.set(&1, 0, text("a")), first);
+        assert_eq!(set(&mut indexes, 1, 0, text("a")), first);
         assert_eq!(waiting.has_changed().ok(), Some(false));
 
-        let empty = indexes.set(&1, 0, text(""));
-        assert!(first < empty && empty < indexes.set(&1, 0, Answer::not_found()));
+        let empty = set(&mut indexes, 1, 0, text(""));
+        assert!(first < empty && empty < set(&mut indexes, 1, 0, Answer::not_found()));
         assert_eq!(waiting.has_changed().ok(), Some(true));
     }
 
     #[test]
     fn memory_is_bounded_but_awaited_results_keep_their_index() {
-        let mut indexes = Indexes::default();
-        let first = indexes.set(&0, 0, text("a"));
+        let mut indexes = Indexes::new(Arc::default());
+        let first = set(&mut indexes, 0, 0, text("a"));
         let _waiting = indexes.subscribe(&0);
+        let forgotten = ["a", "b", "a", "b"].map(|body| set(&mut indexes, 10_000, 0, text(body)))[3];
 
         let large = Answer::raw(vec![0; 64 << 10].into());
         for query in 1..10_000 {
-            indexes.set(&query, 4096, large.clone());
+            set(&mut indexes, query, 4096, large.clone());
             assert!(indexes.answers_size <= ANSWERS_MAX && indexes.entries.len() < 2 * IDLE_MAX / 4096);
         }
-        assert_eq!(indexes.set(&0, 0, text("a")), first);
+        assert_eq!(set(&mut indexes, 0, 0, text("a")), first);
+        assert!(set(&mut indexes, 10_000, 0, text("a")) > forgotten);
     }
 }

@@ -12,11 +12,14 @@ use serde::Serialize;
 use serfdom::proto::serf::state::KEY_MAX;
 use serfdom::{Error, Failure, Serf, SharedValue, StateError};
 use serfdom_client::remote::values::{Change, Value, check_key};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::blocking::{Answer, Source};
+use super::answer::{Answer, Indexed};
+use super::blocking::Source;
 use super::error::{ApiError, ApiResult, bad_request, forbidden};
 use super::refusals::check_unconditional;
-use super::request::Context;
+use super::request::{Context, parse_flag};
+use super::revision::{Basis, Hashes};
 use crate::core::Core;
 use crate::core::values::error::ValueError;
 use crate::core::values::versions::{ChangedKeys, Version};
@@ -71,20 +74,22 @@ struct Pair<'a> {
     flags: u64,
     /// In base64. `None` if it is empty.
     value: Option<String>,
-    /// Both indexes are the stamp of the last write, which is the same on all agents. Nodes keep no time of creation.
+    /// Both indexes are equal, because nodes keep no time of creation.
     create_index: u64,
     modify_index: u64,
 }
 
 async fn read(cx: Context, key: Option<Path<String>>) -> ApiResult {
-    let key = requested_key(&cx, key)?;
-    let form = if cx.flag("keys")? {
-        Form::Keys { separator: cx.value("separator").unwrap_or_default().to_owned() }
-    } else if cx.flag("recurse")? {
+    let key = requested_key(key)?;
+    let form = if cx.has("keys") {
+        // Consul still accepts its first spelling.
+        let separator = cx.value("separator").or_else(|| cx.value("seperator"));
+        Form::Keys { separator: separator.unwrap_or_default().to_owned() }
+    } else if cx.has("recurse") {
         Form::Pairs
     } else {
         check_key(&key).map_err(state_error)?;
-        if cx.flag("raw")? { Form::Raw } else { Form::Pair }
+        if cx.has("raw") { Form::Raw } else { Form::Pair }
     };
 
     let need = match form {
@@ -98,7 +103,9 @@ async fn read(cx: Context, key: Option<Path<String>>) -> ApiResult {
 }
 
 async fn write(cx: Context, key: Option<Path<String>>, body: Bytes) -> ApiResult {
-    let mut value = Value::new(requested_key(&cx, key)?, body).map_err(state_error)?;
+    check_unconditional(|name| cx.has(name))?;
+
+    let mut value = Value::new(requested_key(key)?, body).map_err(state_error)?;
     if let Some(flags) = cx.value("flags") {
         value.flags = flags.parse().map_err(|_| {
             bad_request(format!(
@@ -116,9 +123,11 @@ async fn write(cx: Context, key: Option<Path<String>>, body: Bytes) -> ApiResult
 }
 
 async fn delete(cx: Context, key: Option<Path<String>>) -> ApiResult {
-    let key = requested_key(&cx, key)?;
+    check_unconditional(|name| cx.has(name))?;
+    let key = requested_key(key)?;
 
-    if cx.flag("recurse")? {
+    // Consul deletes the whole prefix even for `recurse=false`. Clients of this agent rely on keeping those keys.
+    if cx.value("recurse").is_some_and(|value| parse_flag(value) != Some(false)) {
         cx.access().require_write("delete-prefix", Need::Prefix(Right::Value, &key)).map_err(forbidden)?;
         cx.core().delete_values(&key, cx.access().token_name().as_deref()).await.map_err(value_error)?;
     } else {
@@ -133,10 +142,8 @@ async fn delete(cx: Context, key: Option<Path<String>>) -> ApiResult {
     Ok(cx.json(&true))
 }
 
-/// The key or prefix of a request that has no lock and no condition. It may be empty.
-fn requested_key(cx: &Context, key: Option<Path<String>>) -> ApiResult<String> {
-    check_unconditional(|name| cx.has(name))?;
-
+/// The key or prefix of a request. It may be empty.
+fn requested_key(key: Option<Path<String>>) -> ApiResult<String> {
     let key = key.map(|Path(key)| key).unwrap_or_default();
     if key.len() > KEY_MAX {
         return Err(state_error(StateError::KeyLength(key.len())));
@@ -171,45 +178,67 @@ impl Source for Values {
         }
     }
 
-    fn answer(state: &State, query: &Query) -> ApiResult<Answer> {
-        query.answer(&state.serf).map_err(|error| value_error(ValueError::of(&state.serf, error)))
-    }
-
-    fn is_own_index(core: &Core, query: &Query, index: u64) -> bool {
-        let stamp = || Some(core.node().values().get(&query.key).ok()??.stamp);
-        matches!(query.form, Form::Pair | Form::Raw) && stamp() == Some(index)
+    fn answer(state: &State, query: &Query, basis: Basis) -> ApiResult<Indexed> {
+        query.answer(&state.serf, basis).map_err(|error| value_error(ValueError::of(&state.serf, error)))
     }
 }
 
 impl Query {
-    fn answer(&self, serf: &Serf) -> Result<Answer, StateError> {
+    fn answer(&self, serf: &Serf, basis: Basis) -> Result<Indexed, StateError> {
         let values = match self.form {
             Form::Pair | Form::Raw => Vec::from_iter(serf.values().get(&self.key)?),
             Form::Pairs | Form::Keys { .. } => serf.values().list(&self.key)?,
         };
-        let Some(first) = values.first() else { return Ok(Answer::not_found()) };
 
-        Ok(match &self.form {
-            Form::Raw => Answer::raw(Bytes::from_owner(first.bytes.clone())),
-            Form::Pair | Form::Pairs => {
-                Answer::json(&Vec::from_iter(values.iter().map(Pair::of)), self.is_pretty)
-            }
-            Form::Keys { separator } => {
-                Answer::json(&cut_keys(&values, &self.key, separator), self.is_pretty)
-            }
-        })
+        // The list of all keys exists even if it is empty.
+        if let Form::Keys { separator } = &self.form
+            && (self.key.is_empty() || !values.is_empty())
+        {
+            return Ok(Answer::json(&cut_keys(&values, &self.key, separator), self.is_pretty).after(basis));
+        }
+        let Some(newest) = (0..values.len()).max_by_key(|&at| values[at].stamp) else {
+            return Ok(Answer::not_found().after(basis));
+        };
+
+        let (hashes, ids) = identify(&values);
+        let mut revision = basis.revise(hashes);
+        let answer = if self.form == Form::Raw {
+            Answer::raw(Bytes::from_owner(values[newest].bytes.clone()))
+        } else {
+            let indexes = revision.number_items(&ids, newest);
+            let pairs = values.iter().zip(indexes).map(|(value, index)| Pair::new(value, index));
+            Answer::json(&Vec::from_iter(pairs), self.is_pretty)
+        };
+        Ok(Indexed { revision, answer })
     }
 }
 
+/// The hashes of these values together, and an ID for the version of each.
+///
+/// Stamps are no part of the content: a write of the same value changes the stamp, but not a kept result.
+fn identify(values: &[SharedValue]) -> (Hashes, Vec<u64>) {
+    let mix = |hash, number: u64| xxh3_64_with_seed(&number.to_le_bytes(), hash);
+
+    let mut hashes = Hashes { content: 0, writes: 0 };
+    let mut ids = Vec::with_capacity(values.len());
+    for value in values {
+        let content =
+            xxh3_64_with_seed(&value.bytes, mix(xxh3_64_with_seed(value.key.as_bytes(), 0), value.flags));
+        hashes = Hashes { content: mix(hashes.content, content), writes: mix(hashes.writes, value.stamp) };
+        ids.push(mix(content, value.stamp));
+    }
+    (hashes, ids)
+}
+
 impl<'a> Pair<'a> {
-    fn of(value: &'a SharedValue) -> Self {
+    fn new(value: &'a SharedValue, index: u64) -> Self {
         Self {
             lock_index: 0,
             key: &value.key,
             flags: value.flags,
             value: (!value.bytes.is_empty()).then(|| Base64::encode_string(&value.bytes)),
-            create_index: value.stamp,
-            modify_index: value.stamp,
+            create_index: index,
+            modify_index: index,
         }
     }
 }

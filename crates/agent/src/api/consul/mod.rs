@@ -2,18 +2,26 @@
 //! index of each result. Connections and access are those of [`super::http`].
 
 mod agent;
+mod answer;
 mod blocking;
 mod catalog;
+mod consistency;
+mod coordinate;
 mod datacenter;
 mod error;
+mod filter;
+mod floor;
 mod health;
+mod host;
 mod index;
 mod kv;
 mod objects;
+mod path;
 mod query;
 mod refusals;
 mod register;
 mod request;
+mod revision;
 mod rights;
 mod routes;
 mod selection;
@@ -21,6 +29,7 @@ mod source;
 mod status;
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use rustls::ServerConfig;
@@ -28,6 +37,7 @@ use tokio::sync::Semaphore;
 
 use self::blocking::Results;
 use self::datacenter::Datacenter;
+use self::floor::Floor;
 use super::connection_limit::{ConnectionLimit, Limits};
 use super::http::{BoundListener, HttpServer};
 use super::listen_error::ListenError;
@@ -54,7 +64,6 @@ struct Api {
 }
 
 /// The results of blocking reads, by their source.
-#[derive(Default)]
 struct AllResults {
     catalog: Results<source::Members>,
     values: Results<kv::Values>,
@@ -70,7 +79,13 @@ pub(crate) async fn bind(
 }
 
 /// Starts to accept clients. They must send `token`, unless it is empty.
-pub(crate) fn start(core: Arc<Core>, bound: BoundListener, token: &str, datacenter: &str) -> HttpServer {
+pub(crate) fn start(
+    core: Arc<Core>,
+    bound: BoundListener,
+    token: &str,
+    datacenter: &str,
+    data_dir: Option<&Path>,
+) -> HttpServer {
     let limit = ConnectionLimit::large(Limits { connections: CONNECTIONS_MAX, streams: 0, queries: 0 });
     let queries_max = limit.connections_max() - limit.connections_max().div_ceil(UNBLOCKED_SHARE);
     if queries_max < QUERIES_EXPECTED {
@@ -81,11 +96,16 @@ pub(crate) fn start(core: Arc<Core>, bound: BoundListener, token: &str, datacent
         );
     }
 
+    let floor = Arc::new(match data_dir {
+        Some(directory) if core.node().has_locked_data_dir() => Floor::stored_in(directory),
+        _ => Floor::default(),
+    });
+
     let locality = core.catalog().locality();
     let api = Api {
         datacenter: Datacenter::new(datacenter, locality.site.as_deref()),
         listener: bound.address(),
-        results: AllResults::default(),
+        results: AllResults { catalog: Results::new(floor.clone()), values: Results::new(floor) },
         open_queries: Semaphore::new(queries_max),
         queries_max,
     };

@@ -307,7 +307,7 @@ impl<'a> CheckObject<'a> {
     /// The check that stands for a drain. Clients look for its ID.
     fn maintenance(node: &'a str, id: impl Into<Cow<'a, str>>, name: &'a str, reason: &'a str) -> Self {
         Self {
-            notes: reason.into(),
+            notes: if reason.is_empty() { "The maintenance has no stated reason" } else { reason }.into(),
             kind: "maintenance",
             ..Self::of_node(node, id, name, ConsulStatus::Critical)
         }

@@ -48,7 +48,7 @@ pub(super) fn routes() -> Router {
 }
 
 async fn execute(cx: Context, Path(name): Path<String>) -> ApiResult {
-    let options = Options::of(&cx)?;
+    let options = Options::of_instances(&cx)?;
     let limit = limit(&cx)?;
     let (catalog, serf) = Members::state(cx.core()).await?;
     let view = View { catalog: &catalog, serf: &serf, options: &options };
@@ -73,8 +73,9 @@ async fn execute(cx: Context, Path(name): Path<String>) -> ApiResult {
 
 /// The instances in the order of the result. The agent has no failover list for another datacenter than its own.
 fn available_instances<'a>(view: &View<'a>, name: &str, is_own: bool) -> Vec<Instance<'a>> {
-    let is_selected =
-        |service: &Service| service.has_name(name) && !(view.options.is_passing_only && service.is_warning());
+    let is_selected = |_: &Node, service: &Service| {
+        service.has_name(name) && !(view.options.is_passing_only && service.is_warning())
+    };
     let mut instances = if is_own { view.local_instances(is_selected) } else { view.instances(is_selected) };
     instances.retain(Instance::is_available);
 

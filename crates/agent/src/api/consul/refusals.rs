@@ -22,6 +22,8 @@ const NO_QUERIES: &str = "Serfdom has no prepared queries, because it has no ser
     or set 'site' and use /v1/query/SERVICE/execute";
 const NO_CATALOG_WRITES: &str = "Serfdom has no central catalog to write to, because each agent announces its own \
     services; use /v1/agent/service/register and /v1/agent/service/deregister, with 'Address' for an external service";
+const NO_COORDINATE_WRITES: &str =
+    "Serfdom stores no coordinates, because each agent measures its own; read /v1/coordinate/nodes";
 const NO_SERVERS: &str = "Serfdom has no servers and no Raft to operate; use 'serf members' and 'serf keys'";
 const NO_SNAPSHOTS: &str =
     "Serfdom has no snapshots, because it has no servers; use 'consul kv export' and 'consul kv import'";
@@ -34,15 +36,12 @@ const REASONS: &[(&str, &str)] = &[
     ("agent/token", NO_ACLS),
     ("connect", NO_MESH),
     ("agent/connect", NO_MESH),
-    ("catalog/connect", NO_MESH),
-    ("catalog/gateway-services", NO_MESH),
-    ("health/connect", NO_MESH),
-    ("health/ingress", NO_MESH),
     ("config", NO_MESH),
     ("discovery-chain", NO_MESH),
     ("query", NO_QUERIES),
     ("catalog/register", NO_CATALOG_WRITES),
     ("catalog/deregister", NO_CATALOG_WRITES),
+    ("coordinate/update", NO_COORDINATE_WRITES),
     ("operator", NO_SERVERS),
     ("snapshot", NO_SNAPSHOTS),
 ];
@@ -50,7 +49,6 @@ const REASONS: &[(&str, &str)] = &[
 /// The routes that the agent does not translate, with what does their job.
 const REPLACEMENTS: &[(&str, &str)] = &[
     ("event", "'serf event' and event handlers"),
-    ("coordinate", "'serf rtt'"),
     ("agent/join", "'serf join'"),
     ("agent/leave", "'serf leave'"),
     ("agent/force-leave", "'serf force-leave'"),
@@ -58,13 +56,13 @@ const REPLACEMENTS: &[(&str, &str)] = &[
     ("agent/monitor", "'serf monitor'"),
     ("agent/metrics", "/metrics at 'http_addr'"),
     ("agent/health", "/v1/health/service"),
-    ("catalog/node-services", "/v1/catalog/node"),
 ];
 
 /// The first segments of Consul's other routes.
 const OTHER_FAMILIES: &[&str] = &[
     "agent",
     "catalog",
+    "coordinate",
     "health",
     "status",
     "internal",
@@ -79,7 +77,11 @@ const OTHER_FAMILIES: &[&str] = &[
 
 /// All other routes are more specific than this one.
 pub(super) fn routes() -> Router {
-    Router::new().route("/v1/{*path}", any(async |uri: Uri| refusal(uri.path())))
+    Router::new().route("/v1/{*path}", any(refuse))
+}
+
+pub(super) async fn refuse(uri: Uri) -> ApiError {
+    refusal(uri.path())
 }
 
 /// Refuses a request for a key that has one of the parameters for locks and conditions.

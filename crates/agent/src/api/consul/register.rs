@@ -11,6 +11,7 @@ use serde_json::Value;
 use serfdom::Tags;
 
 use super::error::{ApiError, ApiResult, bad_request, forbidden, not_found, server_error};
+use super::filter::{Filter, shapes};
 use super::objects::{ServiceObject, node_checks, service_checks};
 use super::request::Context;
 use crate::checks::outcome::Outcome;
@@ -48,7 +49,8 @@ pub(super) fn routes() -> Router {
 async fn list_services(cx: Context) -> ApiResult {
     let node = local_node(&cx)?;
     let services = node.services.iter().map(|service| (service.id.as_str(), ServiceObject::local(service)));
-    Ok(cx.json(&BTreeMap::from_iter(services)))
+    let filter = Filter::of(&cx, shapes::SERVICE)?;
+    Ok(cx.json(&BTreeMap::from_iter(services.filter(|(_, object)| filter.matches(|| object)))))
 }
 
 async fn show_service(cx: Context, Path(id): Path<String>) -> ApiResult {
@@ -77,6 +79,7 @@ async fn list_checks(cx: Context) -> ApiResult {
         checks.extend(service_checks(&node.name, service, cx.errors()));
     }
 
+    let checks = Filter::of(&cx, shapes::CHECK)?.select(checks);
     let by_id: BTreeMap<&str, _> = checks.iter().map(|check| (&*check.check_id, check)).collect();
     Ok(cx.json(&by_id))
 }
@@ -91,7 +94,8 @@ fn local_node(cx: &Context) -> ApiResult<Node> {
 // Services
 
 async fn register_service(cx: Context, body: Bytes) -> ApiResult<()> {
-    let replaces = cx.flag("replace-existing-checks")?;
+    // As in Consul, an unknown word counts as false.
+    let replaces = cx.flag("replace-existing-checks").unwrap_or_default();
     let service = json::service(parse(&body)?, &mut Vec::new()).map_err(rejection)?;
     for check in &service.checks {
         cx.access().require_check_id(&service.id, &check.id).map_err(forbidden)?;

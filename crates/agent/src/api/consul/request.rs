@@ -4,22 +4,26 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
-use axum::http::Method;
 use axum::http::request::Parts;
+use axum::http::{HeaderMap, Method};
 use axum::response::{IntoResponse, Response};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serfdom::proto::serf::Readiness;
 
+use super::answer::Answer;
 use super::datacenter::{self, Datacenter};
 use super::error::{ApiError, ApiResult, bad_request, server_error};
-use super::index::Answer;
 use super::{AllResults, Api};
 use crate::api::access::Access;
 use crate::api::http::connection::Client;
 use crate::core::Core;
 use crate::model::selection::Errors;
 use crate::support::text::logged_name;
+
+/// The routes that take `peer`. As in Consul, an unknown peer has no instances.
+const PEER_ROUTES: [&str; 4] =
+    ["/v1/catalog/service/", "/v1/catalog/connect/", "/v1/health/service/", "/v1/health/connect/"];
 
 /// The extractor for the client and the parameters of a request.
 #[derive(Clone)]
@@ -102,9 +106,9 @@ impl Context {
     /// A parameter that is on if it has no value.
     pub(super) fn flag(&self, name: &str) -> ApiResult<bool> {
         match self.value(name) {
-            Some("" | "1" | "t" | "T" | "true" | "True" | "TRUE") => Ok(true),
-            None | Some("0" | "f" | "F" | "false" | "False" | "FALSE") => Ok(false),
-            Some(value) => Err(invalid(name, value, "use true or false")),
+            None => Ok(false),
+            Some("") => Ok(true),
+            Some(value) => parse_flag(value).ok_or_else(|| invalid(name, value, "use true or false")),
         }
     }
 
@@ -116,26 +120,30 @@ impl Context {
         Answer::json(value, self.is_pretty()).into_response()
     }
 
-    /// Refuses the parameters that would select something else if they were ignored.
-    pub(super) fn check_parameters(&self) -> ApiResult<()> {
-        let given = |name| self.values(name).find(|value| !value.is_empty());
+    /// Whether the request is for what another cluster exports.
+    pub(super) fn has_peer(&self) -> bool {
+        self.values("peer").any(|name| !name.is_empty())
+    }
 
-        if given("filter").is_some() {
-            return Err(bad_request(
-                "this agent does not evaluate 'filter'; remove it, and select with 'tag', 'node-meta' or 'passing'",
-            ));
+    /// Refuses a request for another namespace, partition or peer. Ignoring that would select something else.
+    pub(super) fn check_scope(&self, path: &str, headers: &HeaderMap) -> ApiResult<()> {
+        let remedy = "remove it: this agent has no namespaces, partitions or peers";
+        let check = |name, value: &str| match value {
+            "" | "default" => Ok(()),
+            _ => Err(invalid(name, value, remedy)),
+        };
+
+        for name in ["ns", "partition"] {
+            self.values(name).try_for_each(|value| check(name, value))?;
         }
-        for name in ["ns", "partition", "peer"] {
-            if let Some(value) = given(name) {
-                return Err(invalid(
-                    name,
-                    value,
-                    "remove it: this agent has no namespaces, partitions or peers",
-                ));
+        for (name, value) in headers {
+            if matches!(name.as_str(), "x-consul-namespace" | "x-consul-partition") {
+                check(name.as_str(), &String::from_utf8_lossy(value.as_bytes()))?;
             }
         }
-        if self.has("stale") && self.has("consistent") {
-            return Err(bad_request("'stale' and 'consistent' exclude each other; remove one"));
+
+        if self.has_peer() && !PEER_ROUTES.iter().any(|route| path.starts_with(route)) {
+            return Err(invalid("peer", self.value("peer").unwrap_or_default(), remedy));
         }
         Ok(())
     }
@@ -196,6 +204,15 @@ impl Operation {
         } else {
             Self::Write
         }
+    }
+}
+
+/// A truth value in the spellings of Go.
+pub(super) fn parse_flag(text: &str) -> Option<bool> {
+    match text {
+        "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(true),
+        "0" | "f" | "F" | "false" | "False" | "FALSE" => Some(false),
+        _ => None,
     }
 }
 

@@ -9,30 +9,45 @@ use crate::model::tokens::Need::{AnyPattern, AnyToken, RpcAuth};
 use crate::model::tokens::Right::{ReadValue, Service, Value};
 
 const RULES: &[Rule] = &[
+    ("GET", "/", AnyToken),
     ("GET", "/v1/agent/checks", AnyToken),
+    ("GET", "/v1/agent/host", AnyToken),
     ("GET", "/v1/agent/members", AnyToken),
     ("GET", "/v1/agent/self", AnyToken),
     ("GET", "/v1/agent/service/{id}", AnyToken),
     ("GET", "/v1/agent/services", AnyToken),
+    ("GET", "/v1/catalog/connect/{*name}", AnyToken),
     ("GET", "/v1/catalog/datacenters", AnyToken),
+    ("GET", "/v1/catalog/gateway-services/{*name}", AnyToken),
+    ("GET", "/v1/catalog/node-services/{*name}", AnyToken),
     ("GET", "/v1/catalog/node/", AnyToken),
     ("GET", "/v1/catalog/node/{*name}", AnyToken),
     ("GET", "/v1/catalog/nodes", AnyToken),
     ("GET", "/v1/catalog/service/", AnyToken),
     ("GET", "/v1/catalog/service/{*name}", AnyToken),
     ("GET", "/v1/catalog/services", AnyToken),
+    ("GET", "/v1/coordinate/datacenters", AnyToken),
+    ("GET", "/v1/coordinate/node/{*name}", AnyToken),
+    ("GET", "/v1/coordinate/nodes", AnyToken),
     ("GET", "/v1/health/checks/", AnyToken),
     ("GET", "/v1/health/checks/{*name}", AnyToken),
+    ("GET", "/v1/health/connect/{*name}", AnyToken),
+    ("GET", "/v1/health/ingress/{*name}", AnyToken),
     ("GET", "/v1/health/node/", AnyToken),
     ("GET", "/v1/health/node/{*name}", AnyToken),
     ("GET", "/v1/health/service/", AnyToken),
     ("GET", "/v1/health/service/{*name}", AnyToken),
     ("GET", "/v1/health/state/", AnyToken),
     ("GET", "/v1/health/state/{*status}", AnyToken),
+    ("GET", "/v1/query", AnyToken),
     ("GET", "/v1/query/{name}/execute", AnyToken),
+    ("GET", "/v1/session/info/{*id}", AnyToken),
+    ("GET", "/v1/session/list", AnyToken),
+    ("GET", "/v1/session/node/{*name}", AnyToken),
     ("GET", "/v1/status/leader", AnyToken),
     ("GET", "/v1/status/peers", AnyToken),
     // The routes that the agent lacks. They only return an error.
+    ("POST", "/v1/query", AnyToken),
     (ALL_METHODS, "/v1/{*path}", AnyToken),
     ("PUT", "/v1/agent/check/deregister/{*id}", AnyPattern(Service)),
     ("PUT", "/v1/agent/check/fail/{*id}", AnyPattern(Service)),
@@ -75,7 +90,12 @@ mod tests {
         let mut routes = BTreeSet::new();
         for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/api/consul")).expect("the source")
         {
-            let source = fs::read_to_string(entry.expect("an entry").path()).expect("a file");
+            let path = entry.expect("an entry").path();
+            if path.is_dir() {
+                continue;
+            }
+
+            let source = fs::read_to_string(path).expect("a file");
             for call in source.split(concat!(".route", "(")).skip(1) {
                 routes.insert(call.split('"').nth(1).expect("a path").to_owned());
             }

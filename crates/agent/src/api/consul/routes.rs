@@ -5,14 +5,15 @@ use std::time::Instant;
 
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
-use axum::http::{StatusCode, Uri};
+use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
 
 use super::error::{ApiError, ApiResult, not_found};
+use super::path::redirect_to_clean;
 use super::request::{Context, Operation};
-use super::{Api, agent, kv, query, refusals, register, rights, source, status};
+use super::{Api, agent, consistency, kv, query, refusals, register, rights, source, status};
 use crate::api::http::connection::Client;
 use crate::api::http::routes::{URL_MAX, authorize, forbid_caching_and_sniffing, logged, url_too_long};
 
@@ -25,6 +26,8 @@ pub(super) fn router(api: Arc<Api>) -> Router {
     Router::new()
         .merge(source::catalog_routes())
         .merge(source::health_routes())
+        .merge(source::coordinate_routes())
+        .merge(source::empty_routes())
         .merge(agent::routes())
         .merge(register::routes())
         .merge(status::routes())
@@ -43,12 +46,18 @@ async fn unknown_path(uri: Uri) -> ApiError {
 
 /// One layer has all checks, because each layer costs every request several allocations.
 async fn check_request(cx: Context, route: Option<MatchedPath>, request: Request, next: Next) -> ApiResult {
+    let uri = request.uri();
+    if let Some(redirect) = redirect_to_clean(uri.path(), uri.query().unwrap_or_default()) {
+        return Ok(redirect);
+    }
+
     if let Some(route) = route {
         rights::check(&cx, request.method(), route.as_str())?;
     }
-    cx.check_parameters()?;
+    cx.check_scope(uri.path(), request.headers())?;
+    consistency::mode(&cx)?;
 
-    let operation = Operation::of(request.method(), request.uri().path());
+    let operation = Operation::of(request.method(), uri.path());
     cx.check_datacenter(operation).await?;
 
     Ok(next.run(request).await)
@@ -77,6 +86,10 @@ async fn complete(
     match response.status() {
         // Consul's clients take 401 to mean that no token is needed.
         StatusCode::UNAUTHORIZED => *response.status_mut() = StatusCode::FORBIDDEN,
+        // The router adds the header Allow.
+        StatusCode::METHOD_NOT_ALLOWED if method == Method::OPTIONS => {
+            *response.status_mut() = StatusCode::OK
+        }
         StatusCode::METHOD_NOT_ALLOWED => {
             let message = "method not allowed; the header Allow lists those of this path";
             response = (StatusCode::METHOD_NOT_ALLOWED, message).into_response();

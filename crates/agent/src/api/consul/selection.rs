@@ -4,11 +4,13 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use serde::Serialize;
-use serfdom::{Serf, Status};
+use serfdom::{Coordinate, Name, Serf, Status};
 
-use super::blocking::Answer;
+use super::answer::Answer;
 use super::datacenter::Datacenter;
 use super::error::{ApiError, ApiResult, bad_request};
+use super::filter::Filter;
+use super::filter::shapes::Shape;
 use super::objects::node_id;
 use super::request::Context;
 use crate::model::catalog::Catalog;
@@ -24,6 +26,8 @@ pub(super) struct Options {
     pub(super) is_passing_only: bool,
     /// The member from which distances count.
     pub(super) near: Option<String>,
+    /// The text of the expression. Its compiled form is too large to keep for each result.
+    filter: String,
     tags: Vec<String>,
     node_meta: Vec<(String, String)>,
     is_pretty: bool,
@@ -31,23 +35,34 @@ pub(super) struct Options {
 }
 
 impl Options {
-    pub(super) fn of(cx: &Context) -> ApiResult<Self> {
+    /// The options of a route that lists the instances of one service.
+    pub(super) fn of_instances(cx: &Context) -> ApiResult<Self> {
+        let tags = cx.values("tag").map(str::to_owned).collect();
+        Ok(Self { is_passing_only: cx.flag("passing")?, tags, ..Self::of(cx) })
+    }
+
+    pub(super) fn of(cx: &Context) -> Self {
         let pair = |text: &str| {
             let (key, value) = text.split_once(':').unwrap_or((text, ""));
             (key.to_owned(), value.to_owned())
         };
         let near = cx.value("near").filter(|name| !name.is_empty());
 
-        Ok(Self {
+        Self {
             datacenter: cx.requested_datacenter(),
-            is_passing_only: cx.flag("passing")?,
+            is_passing_only: false,
             near: near
                 .map(|name| if name == "_agent" { cx.core().name().to_string() } else { name.to_owned() }),
-            tags: cx.values("tag").filter(|tag| !tag.is_empty()).map(str::to_owned).collect(),
-            node_meta: cx.values("node-meta").filter(|text| !text.is_empty()).map(pair).collect(),
+            filter: cx.value("filter").unwrap_or_default().to_owned(),
+            tags: Vec::new(),
+            node_meta: cx.values("node-meta").map(pair).collect(),
             is_pretty: cx.is_pretty(),
             has_errors: cx.errors() == Errors::Included,
-        })
+        }
+    }
+
+    pub(super) fn has_filter(&self) -> bool {
+        !self.filter.is_empty()
     }
 }
 
@@ -77,6 +92,11 @@ impl<'a> View<'a> {
         Answer::json(value, self.options.is_pretty)
     }
 
+    /// The filter of the request for items of this shape.
+    pub(super) fn filter(&self, shape: Shape) -> ApiResult<Filter> {
+        Filter::new(&self.options.filter, shape)
+    }
+
     /// The selected members, in the order of the result.
     pub(super) fn nodes(&self) -> Vec<&'a Node> {
         let mut nodes: Vec<_> =
@@ -97,17 +117,18 @@ impl<'a> View<'a> {
     }
 
     /// The selected instances, in the order of the result. The guard applies to this selection.
-    pub(super) fn instances(&self, is_selected: impl Fn(&Service) -> bool) -> Vec<Instance<'a>> {
+    pub(super) fn instances(&self, is_selected: impl Fn(&Node, &Service) -> bool) -> Vec<Instance<'a>> {
         let mut instances = self.catalog.instances(|node, service| {
-            is_selected(service) && self.matches(node, service) && self.includes(node)
+            is_selected(node, service) && self.matches(node, service) && self.includes(node)
         });
         self.sort(&mut instances, |instance| instance.node);
         instances
     }
 
     /// The local ones of the selected instances, sorted by member. They may be in any datacenter.
-    pub(super) fn local_instances(&self, is_selected: impl Fn(&Service) -> bool) -> Vec<Instance<'a>> {
-        self.catalog.local_instances(|node, service| is_selected(service) && self.matches(node, service))
+    pub(super) fn local_instances(&self, is_selected: impl Fn(&Node, &Service) -> bool) -> Vec<Instance<'a>> {
+        self.catalog
+            .local_instances(|node, service| is_selected(node, service) && self.matches(node, service))
     }
 
     /// A member that has left is in no result. A failed one stays.
@@ -124,13 +145,18 @@ impl<'a> View<'a> {
         self.options.node_meta.iter().all(|(key, value)| node.tags.get(key) == Some(value))
     }
 
+    pub(super) fn coordinates(&self) -> HashMap<Name, Coordinate> {
+        let mut coordinates: HashMap<_, _> = self.serf.coordinates().into_iter().collect();
+        coordinates.extend(self.serf.coordinate().map(|own| (self.serf.name().clone(), own)));
+        coordinates
+    }
+
     /// Sorts by the distance from `near`, if that member has a coordinate. Members without one come last.
     pub(super) fn sort<T>(&self, items: &mut [T], node_of: impl Fn(&T) -> &Node) {
         let Some(origin) = self.options.near.as_ref().and_then(|name| self.node_in_any_site(name)) else {
             return;
         };
-        let mut coordinates: HashMap<_, _> = self.serf.coordinates().into_iter().collect();
-        coordinates.extend(self.serf.coordinate().map(|own| (self.serf.name().clone(), own)));
+        let coordinates = self.coordinates();
         let Some(start) = coordinates.get(&origin.id) else { return };
 
         items.sort_by_cached_key(|item| {

@@ -5,15 +5,21 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Path;
+use axum::response::IntoResponse;
 use axum::routing::get;
 use serfdom::Serf;
 use serfdom::proto::serf::Readiness;
+use tokio::task::spawn_blocking;
 
-use super::blocking::{Answer, Source};
+use super::answer::Indexed;
+use super::blocking::Source;
 use super::error::{ApiResult, server_error};
+use super::filter::shapes;
+use super::refusals::refuse;
 use super::request::Context;
+use super::revision::Basis;
 use super::selection::{Options, View, missing_argument};
-use super::{catalog, datacenter, health};
+use super::{catalog, consistency, coordinate, datacenter, health};
 use crate::core::Core;
 use crate::model::catalog::Catalog;
 use crate::model::node::Node;
@@ -24,6 +30,8 @@ pub(super) fn catalog_routes() -> Router {
         Route::CatalogService(name.to_ascii_lowercase()).read(&cx).await
     };
     let node = async |cx: Context, Path(name): Path<String>| Route::CatalogNode(name).read(&cx).await;
+    let node_services =
+        async |cx: Context, Path(name): Path<String>| Route::CatalogNodeServices(name).read(&cx).await;
 
     Router::new()
         .route("/v1/catalog/datacenters", get(list_datacenters))
@@ -31,6 +39,7 @@ pub(super) fn catalog_routes() -> Router {
         .route("/v1/catalog/nodes", get(async |cx: Context| Route::CatalogNodes.read(&cx).await))
         .route("/v1/catalog/service/{*name}", get(service))
         .route("/v1/catalog/node/{*name}", get(node))
+        .route("/v1/catalog/node-services/{*name}", get(node_services))
         .route("/v1/catalog/service/", get(missing_argument))
         .route("/v1/catalog/node/", get(missing_argument))
 }
@@ -58,6 +67,39 @@ pub(super) fn health_routes() -> Router {
         .route("/v1/health/node/", get(missing_argument))
 }
 
+pub(super) fn coordinate_routes() -> Router {
+    let node = async |cx: Context, Path(name): Path<String>| Route::CoordinateNode(name).read(&cx).await;
+
+    Router::new()
+        .route("/v1/coordinate/datacenters", get(locate_datacenters))
+        .route("/v1/coordinate/nodes", get(async |cx: Context| Route::CoordinateNodes.read(&cx).await))
+        .route("/v1/coordinate/node/{*name}", get(node))
+}
+
+/// The lists of what no client can create here. They block like all others.
+pub(super) fn empty_routes() -> Router {
+    let list = |route: Route| get(move |cx: Context| async move { route.read(&cx).await });
+
+    Router::new()
+        .route("/v1/session/list", list(Route::Empty))
+        .route("/v1/session/node/{*name}", list(Route::Empty))
+        .route("/v1/session/info/{*id}", list(Route::Empty))
+        .route("/v1/query", list(Route::Empty).post(refuse))
+        .route("/v1/catalog/gateway-services/{*name}", list(Route::Empty))
+        .route("/v1/catalog/connect/{*name}", list(Route::EmptyCatalogService))
+        .route("/v1/health/connect/{*name}", list(Route::EmptyHealthService))
+        .route("/v1/health/ingress/{*name}", list(Route::EmptyHealthService))
+}
+
+async fn locate_datacenters(cx: Context) -> ApiResult {
+    let (catalog, serf) = Members::state(cx.core()).await?;
+    let answer = spawn_blocking(move || {
+        let view = View { catalog: &catalog, serf: &serf, options: &Options::of(&cx) };
+        coordinate::datacenters(&view, &cx.api.datacenter)
+    });
+    Ok(answer.await.map_err(server_error)?.into_response())
+}
+
 async fn list_datacenters(cx: Context) -> ApiResult {
     let own = &cx.api.datacenter;
     if own.site().is_none() {
@@ -75,17 +117,32 @@ pub(super) enum Route {
     CatalogService(String),
     CatalogNodes,
     CatalogNode(String),
+    CatalogNodeServices(String),
     HealthService(String),
     HealthChecks(String),
     HealthState(String),
     HealthNode(String),
+    CoordinateNodes,
+    CoordinateNode(String),
+    /// An empty list that takes no filter.
+    Empty,
+    EmptyCatalogService,
+    EmptyHealthService,
 }
 
 impl Route {
     /// Responds to a request, which may block.
     async fn read(self, cx: &Context) -> ApiResult {
-        let options = Options::of(cx)?;
-        cx.results().catalog.read(cx, Arc::new((self, options))).await
+        let query = match self {
+            Self::CatalogService(_) if cx.has_peer() => (Self::EmptyCatalogService, Options::of(cx)),
+            Self::HealthService(_) if cx.has_peer() => (Self::EmptyHealthService, Options::of(cx)),
+            Self::CatalogService(_) | Self::HealthService(_) => (self, Options::of_instances(cx)?),
+            _ => (self, Options::of(cx)),
+        };
+
+        let mut response = cx.results().catalog.read(cx, Arc::new(query)).await?;
+        consistency::set_headers(cx, response.headers_mut())?;
+        Ok(response)
     }
 }
 
@@ -127,28 +184,46 @@ impl Source for Members {
                 services.contains(name)
             }
             Route::CatalogServices => !services.is_empty(),
-            Route::CatalogNodes | Route::CatalogNode(_) | Route::HealthState(_) | Route::HealthNode(_) => {
-                true
-            }
+            Route::Empty | Route::EmptyCatalogService | Route::EmptyHealthService => false,
+            Route::CatalogNodes
+            | Route::CatalogNode(_)
+            | Route::CatalogNodeServices(_)
+            | Route::CoordinateNodes
+            | Route::CoordinateNode(_)
+            | Route::HealthState(_)
+            | Route::HealthNode(_) => true,
         }
     }
 
-    fn answer((catalog, serf): &Self::State, query: &Self::Query) -> ApiResult<Answer> {
+    fn answer((catalog, serf): &Self::State, query: &Self::Query, basis: Basis) -> ApiResult<Indexed> {
         let (route, options) = &**query;
         let view = View { catalog, serf, options };
-        Ok(match route {
+        let empty = || view.answer(&[(); 0]);
+
+        let answer = match route {
             Route::CatalogServices => catalog::services(&view),
             Route::CatalogService(name) => catalog::service(&view, name),
             Route::CatalogNodes => catalog::nodes(&view),
             Route::CatalogNode(name) => catalog::node(&view, name),
+            Route::CatalogNodeServices(name) => catalog::node_services(&view, name),
             Route::HealthService(name) => health::service(&view, name),
             Route::HealthChecks(name) => health::checks(&view, name),
             Route::HealthState(status) => health::state(&view, status),
             Route::HealthNode(name) => health::node(&view, name),
-        })
+            Route::CoordinateNodes => Ok(coordinate::nodes(&view)),
+            Route::CoordinateNode(name) => Ok(coordinate::node(&view, name)),
+            Route::Empty => Ok(empty()),
+            Route::EmptyCatalogService => view.filter(shapes::FLAT_ENTRY).map(|_| empty()),
+            Route::EmptyHealthService => view.filter(shapes::HEALTH_ENTRY).map(|_| empty()),
+        };
+        Ok(answer?.after(basis))
+    }
+
+    fn is_costly(query: &Self::Query) -> bool {
+        query.1.has_filter()
     }
 
     fn is_volatile(query: &Self::Query) -> bool {
-        query.1.near.is_some()
+        query.1.near.is_some() || matches!(query.0, Route::CoordinateNodes | Route::CoordinateNode(_))
     }
 }

@@ -1,4 +1,4 @@
-//! `/v1/status`. There are no servers, so each agent names itself as the leader and as the only peer.
+//! `/` and `/v1/status`. There are no servers, so each agent names itself as the leader and as the only peer.
 
 use std::net::SocketAddr;
 
@@ -12,11 +12,13 @@ const SERVER_PORT: u16 = 8300;
 
 pub(super) fn routes() -> Router {
     Router::new()
+        // Clients and checks recognize an agent by this text.
+        .route("/", get("Consul Agent"))
         .route("/v1/status/leader", get(async |cx: Context| cx.json(&own_address(&cx))))
         .route("/v1/status/peers", get(async |cx: Context| cx.json(&[own_address(&cx)])))
 }
 
-fn own_address(cx: &Context) -> SocketAddr {
+pub(super) fn own_address(cx: &Context) -> SocketAddr {
     let advertised = cx.core().node().advertise_addr().host.ip();
     SocketAddr::new(advertised.unwrap_or_else(|| cx.listener().ip()), SERVER_PORT)
 }

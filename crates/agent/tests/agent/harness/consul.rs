@@ -28,7 +28,11 @@ pub(crate) fn wait_column(api: &str, url: &str, pointer: &str, expected: &Value)
 
 /// Opens a query that waits for a change of the current result. `url` ends with a parameter or `?`.
 pub(crate) fn block(api: &str, url: &str) -> TcpStream {
-    let index = index(&get(api, url));
+    block_at(api, url, index(&get(api, url)))
+}
+
+/// Like [`block`], with this index.
+pub(crate) fn block_at(api: &str, url: &str, index: u64) -> TcpStream {
     let mut stream = connect(api);
     let request = format!("GET {url}&index={index} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).expect("written");

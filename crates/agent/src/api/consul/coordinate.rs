@@ -1,0 +1,50 @@
+//! The results under `/v1/coordinate`: the network coordinates that this agent has received.
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use serfdom::Coordinate;
+
+use super::answer::Answer;
+use super::datacenter::{self, Datacenter};
+use super::selection::View;
+use crate::model::node::Node;
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Entry<'a> {
+    node: &'a str,
+    segment: &'static str,
+    coord: Value,
+}
+
+pub(super) fn object(it: &Coordinate) -> Value {
+    json!({"Vec": it.vec, "Error": it.error, "Adjustment": it.adjustment, "Height": it.height})
+}
+
+pub(super) fn nodes(view: &View<'_>) -> Answer {
+    view.answer(&entries(view, view.nodes()))
+}
+
+pub(super) fn node(view: &View<'_>, name: &str) -> Answer {
+    let entries = entries(view, view.node(name));
+    if entries.is_empty() { Answer::not_found() } else { view.answer(&entries) }
+}
+
+/// Consul lists the servers of each datacenter. Here, all members that are alive stand for it.
+pub(super) fn datacenters(view: &View<'_>, own: &Datacenter) -> Answer {
+    let describe = |name: String| {
+        let datacenter = datacenter::by_name(own, &name);
+        let nodes = view.catalog.nodes().filter(|it| it.is_alive() && datacenter.includes(view.catalog, it));
+        json!({"Datacenter": name, "AreaID": "wan", "Coordinates": entries(view, nodes)})
+    };
+    view.answer(&Vec::from_iter(datacenter::names(own, view.catalog).into_iter().map(describe)))
+}
+
+/// The entries of those members that have a coordinate.
+fn entries<'a>(view: &View<'a>, nodes: impl IntoIterator<Item = &'a Node>) -> Vec<Entry<'a>> {
+    let coordinates = view.coordinates();
+    let entry = |node: &'a Node| {
+        Some(Entry { node: &node.name, segment: "", coord: object(coordinates.get(&node.id)?) })
+    };
+    nodes.into_iter().filter_map(entry).collect()
+}
