@@ -141,6 +141,7 @@ fn definition(service: ConsulService) -> Result<Definition, RegistryError> {
 
 async fn register_check(cx: Context, body: Bytes) -> ApiResult<()> {
     let (service, check) = json::check_of_service(parse(&body)?).map_err(rejection)?;
+    let service = service.ok_or_else(|| rejection(json::Unsupported::NodeCheck.into()))?;
     cx.access().require_check_id(&service, &check.id).map_err(forbidden)?;
     cx.access().require_service_change(ServiceAction::Register, &service).map_err(registry_error)?;
 

@@ -7,6 +7,7 @@ use serde_json::Deserializer;
 use serde_json::value::RawValue;
 use serfdom::text::json::cause;
 
+use super::check::ConsulCheck;
 use super::definition::ConsulService;
 use super::json;
 use crate::config::collector::Collector;
@@ -19,27 +20,35 @@ use crate::support::text::logged_name;
 
 const KEY: &str = "consul_config_dir";
 
-/// Returns the services with their places, in the order of the names of the files. They are not validated.
-pub(in crate::config) fn read(collector: &mut Collector, directory: &Path) -> Vec<(Location, ConsulService)> {
+/// The definitions with their places, in the order of the names of the files. They are not validated.
+#[derive(Default)]
+pub(in crate::config) struct Definitions {
+    pub(in crate::config) services: Vec<(Location, ConsulService)>,
+    pub(in crate::config) node_checks: Vec<(Location, ConsulCheck)>,
+}
+
+pub(in crate::config) fn read(collector: &mut Collector, directory: &Path) -> Definitions {
     let listed = files_in(directory).map_err(FileError::of("readdir", directory));
     let remedy = "set 'consul_config_dir' to a directory with Consul's service files";
-    let Some(paths) = collector.ok_or_report(Kind::Value, KEY, listed, remedy) else { return Vec::new() };
+    let Some(paths) = collector.ok_or_report(Kind::Value, KEY, listed, remedy) else {
+        return Definitions::default();
+    };
 
-    let mut services = Vec::new();
+    let mut found = Definitions::default();
     for path in paths {
         let extension = path.extension().unwrap_or_default();
         if is_json(&path) {
-            read_file(collector, &path, &mut services);
+            read_file(collector, &path, &mut found);
         } else if extension.eq_ignore_ascii_case("hcl") || extension.eq_ignore_ascii_case("json") {
             let text = "the file is skipped, because its name does not end in .json";
             let remedy = "if it has services, save them as JSON under such a name";
             collector.report_source(Kind::Warning, &Location::File(path.into()), text, remedy);
         }
     }
-    services
+    found
 }
 
-fn read_file(collector: &mut Collector, path: &Path, services: &mut Vec<(Location, ConsulService)>) {
+fn read_file(collector: &mut Collector, path: &Path, found: &mut Definitions) {
     let whole = Location::File(path.into());
     let file = match files::read_text(path) {
         Ok(file) => file,
@@ -60,7 +69,7 @@ fn read_file(collector: &mut Collector, path: &Path, services: &mut Vec<(Locatio
         }
     };
 
-    let mut reader = Reader { collector, path: path.into(), text, cursor: Cursor::START, services };
+    let mut reader = Reader { collector, path: path.into(), text, cursor: Cursor::START, found };
     for member in members {
         reader.read_member(member.key, member.value);
     }
@@ -72,7 +81,7 @@ struct Reader<'a> {
     path: Arc<Path>,
     text: &'a str,
     cursor: Cursor,
-    services: &'a mut Vec<(Location, ConsulService)>,
+    found: &'a mut Definitions,
 }
 
 impl Reader<'_> {
@@ -86,13 +95,7 @@ impl Reader<'_> {
         };
         match key.to_ascii_lowercase().as_str() {
             "service" | "services" => items.into_iter().for_each(|item| self.read_service(item)),
-            // Without the check, a broken service would receive traffic.
-            "check" | "checks" if !items.is_empty() => {
-                let text = format!("'{key}' outside a service is not supported");
-                let remedy =
-                    "move each check into its service, or into 'checks' of the agent's configuration";
-                self.collector.report_source(Kind::Decode, &location, text, remedy);
-            }
+            "check" | "checks" => items.into_iter().for_each(|item| self.read_check(item)),
             _ => {
                 let key = logged_name(key.as_bytes());
                 let text = format!(
@@ -101,6 +104,16 @@ impl Reader<'_> {
                 self.collector.report_source(Kind::Warning, &location, text, "");
             }
         }
+    }
+
+    fn read_check(&mut self, raw: &RawValue) {
+        let location = self.cursor.locate(&self.path, self.text, raw);
+        let problem = match json::check_of_service(serde_json::from_str(raw.get()).unwrap_or_default()) {
+            Ok((None, check)) => return self.found.node_checks.push((location, check)),
+            Ok(_) => "move it into its service".to_owned(),
+            Err(problem) => problem.to_string(),
+        };
+        self.collector.report_source(Kind::Decode, &location, format!("Invalid check: {problem}"), "");
     }
 
     fn read_service(&mut self, raw: &RawValue) {
@@ -125,6 +138,6 @@ impl Reader<'_> {
         for text in ignored.into_iter().map(describe).chain(members::duplicate_warning(raw.get())) {
             self.collector.report_source(Kind::Warning, &location, text, "");
         }
-        self.services.push((location, service));
+        self.found.services.push((location, service));
     }
 }

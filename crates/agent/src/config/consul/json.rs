@@ -104,8 +104,8 @@ pub(crate) fn service(value: Value, ignored: &mut Vec<String>) -> Result<ConsulS
     Ok(service)
 }
 
-/// Reads a check that is registered alone. Also returns the ID of its service.
-pub(crate) fn check_of_service(value: Value) -> Result<(String, ConsulCheck), Rejection> {
+/// Reads a check that is registered alone. Also returns the ID of its service, or `None` for a check of the node.
+pub(crate) fn check_of_service(value: Value) -> Result<(Option<String>, ConsulCheck), Rejection> {
     let mut object = Object::of("the check", value)?;
     let mut check = check::read(&mut object)?;
     if check.name.is_empty() {
@@ -114,10 +114,7 @@ pub(crate) fn check_of_service(value: Value) -> Result<(String, ConsulCheck), Re
     check.id = or_default(check.id, || check.name.clone());
 
     let service = object.text("ServiceID")?;
-    if service.is_empty() {
-        return Err(Unsupported::NodeCheck.into());
-    }
-    Ok((service, check))
+    Ok(((!service.is_empty()).then_some(service), check))
 }
 
 /// Reads the report for a `TTL` check.

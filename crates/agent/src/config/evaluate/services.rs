@@ -78,7 +78,11 @@ fn written(collector: &mut Collector) -> Vec<(Place, Written)> {
     }
 
     if !consul_dir.is_empty() {
-        for (location, service) in directory::read(collector, Path::new(&consul_dir)) {
+        let files = directory::read(collector, Path::new(&consul_dir));
+        for (location, _) in files.node_checks {
+            collector.report_source(Kind::Value, &location, "a check of the node is not supported", "");
+        }
+        for (location, service) in files.services {
             written.push((Place::ConsulFile(location), Written::Consul(service)));
         }
     }
