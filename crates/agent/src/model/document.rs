@@ -34,7 +34,11 @@ pub(crate) fn instance_document(instance: &Instance<'_>) -> InstanceDocument {
     document.name = service.name.to_string();
     document.id = service.id.to_string();
     document.node = node.name.clone();
-    document.addr = instance.address();
+    // Released clients take `addr` for safe text: their inventory would let Ansible evaluate it.
+    match service.free_address() {
+        Some(address) => document.raw_addr = Some(address.to_owned()),
+        None => document.addr = instance.address(),
+    }
     document.port = service.port();
     document.weight = service.weight;
     document.tags = service.tags.iter().map(ToString::to_string).collect();

@@ -36,14 +36,19 @@ impl<'a> Instance<'a> {
         services.map(move |service| Self { node, service, is_withdrawn: false })
     }
 
-    /// The host name, or else the IP address.
+    /// The free address, the host name, or else the IP address. It can be any text.
     pub(crate) fn address(&self) -> String {
-        self.service.address_on(self.node.ip)
+        self.service.free_address().map_or_else(|| self.service.address_on(self.node.ip), str::to_owned)
     }
 
-    /// `HOST:PORT`, or `None` for a service without a port.
+    /// `HOST:PORT`, or `None` for a service without a port or with a free address.
     pub(crate) fn endpoint(&self) -> Option<String> {
-        self.service.endpoint_on(self.node.ip)
+        if self.service.free_address().is_some() { None } else { self.service.endpoint_on(self.node.ip) }
+    }
+
+    /// The current weight for a proxy. The weight 0 is the smallest share in DNS, but an error in nginx.
+    pub(crate) fn weight(&self) -> u16 {
+        current_weight(self.node, self.service).max(1)
     }
 
     /// The first reason why the instance should receive no traffic.
@@ -61,6 +66,12 @@ impl<'a> Instance<'a> {
     pub(crate) fn is_available(&self) -> bool {
         self.is_in_service() && !self.is_withdrawn
     }
+}
+
+/// The weight of a service on this member, which depends on whether a check warns.
+pub(crate) fn current_weight(node: &Node, service: &Service) -> u16 {
+    let is_warning = service.is_warning() || node.checks().any(|check| check.is_warning);
+    if is_warning { service.warning_weight() } else { service.weight }
 }
 
 /// Applies the guard against unreachable members to each service of a selection, which is sorted by member.

@@ -41,12 +41,22 @@ pub(crate) fn hostname_of(name: &[u8]) -> String {
     }
 }
 
-/// Makes a host name from any name: its first letters and digits, and a hash of all of it.
+/// Makes a host name from any node name.
 pub(super) fn derive_hostname(name: &[u8]) -> String {
+    derive_name(name, "node")
+}
+
+/// Makes a label from any name: its first letters and digits, or else `kind`, and a hash of all of it.
+pub(super) fn derive_name(name: &[u8], kind: &str) -> String {
     let letters = name.iter().copied().filter(u8::is_ascii_alphanumeric);
     let readable: String = letters.take(READABLE_MAX).map(char::from).collect();
-    let readable = if readable.is_empty() { "node" } else { &readable };
+    let readable = if readable.is_empty() { kind } else { &readable };
     format!("{readable}-{:08x}", stable_hash(&[name]) as u32)
+}
+
+/// Whether a name ends like a result of [`derive_name`].
+pub(crate) fn may_be_derived(name: &str) -> bool {
+    name.rsplit_once('-').is_some_and(|(_, hash)| hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok())
 }
 
 /// The host name of a member, which another member may have too.

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use serfdom_client::remote::health::HealthStatus;
 pub(crate) use serfdom_client::remote::services::WEIGHT_DEFAULT;
 
-use self::details::{CheckDetails, Details};
-use super::names::LABEL_MAX;
+use self::details::{CheckDetails, Details, is_host};
+use super::names::{LABEL_MAX, derive_name};
 use super::tags::{has_control_character, parse_port};
 use super::text_map::TextMap;
 use crate::support::text::logged_name;
@@ -24,6 +24,8 @@ use crate::support::text::logged_name;
 pub(crate) const SERVICE_TAG: &str = "service";
 /// Maximum length of an ID in bytes. It has room for a host name, a container ID and a port.
 pub(crate) const ID_MAX: usize = 256;
+/// Maximum length of a name or an ID of Consul's clients, in bytes. The key of the announcement has no room for more.
+const FREE_NAME_MAX: usize = 496;
 /// The error of a check that fails because its first attempt has not ended.
 pub(crate) const NO_RESULT: &str = "no result yet";
 
@@ -32,13 +34,13 @@ pub(crate) const NO_RESULT: &str = "no result yet";
 /// Each agent keeps the services of all members. So short texts are stored inline, without an allocation.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct Service {
-    /// Unique on its member.
+    /// Any text. It is unique on its member.
     pub(crate) id: CompactString,
-    /// One DNS label, or several with dots between them. It matches in any case.
+    /// Any text. Its ASCII letters match in any case.
     pub(crate) name: CompactString,
     /// 0 if it has none.
     pub(crate) port: u16,
-    /// `None` for the address of the member, or for [`Self::host`].
+    /// `None` for the address of the member, for [`Self::host`] and for [`Self::free_address`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) address: Option<IpAddr>,
     pub(crate) weight: u16,
@@ -85,12 +87,12 @@ pub(crate) enum CheckStatus {
     Failing,
 }
 
-/// What the name and the port of a service may be.
+/// What the texts and the port of a service may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Strictness {
     /// The name is one DNS label, and the service has a port.
     Strict,
-    /// The name may have dots, and the port may be 0. Every announced service meets this.
+    /// The texts are as free as in Consul, and the port may be 0. Every announced service meets this.
     Lenient,
 }
 
@@ -114,13 +116,8 @@ pub(crate) enum InvalidService {
     Weight,
     #[error("'address' is {0}, which no client can reach; set the IP address of the service, or remove it")]
     Address(IpAddr),
-    #[error("'address' is '{}'; set an IP address or a host name, without a port", logged_name(.0.as_bytes()))]
-    Host(String),
-    #[error(
-        "the name '{}' of a tagged address is empty, or it or its address has a line break or control character",
-        logged_name(.0.as_bytes())
-    )]
-    TaggedAddress(String),
+    #[error("'{key}' has {bytes} bytes; use 1 to {FREE_NAME_MAX}")]
+    Length { key: &'static str, bytes: usize },
     #[error("the tag '{}' is empty, or has a line break or control character", logged_name(.0.as_bytes()))]
     Tag(String),
     #[error(
@@ -157,27 +154,41 @@ impl Service {
 
     /// The rules for the services of this node and of its peers.
     pub(crate) fn validate(&self, strictness: Strictness) -> Result<(), InvalidService> {
+        match strictness {
+            Strictness::Strict => self.validate_strictly()?,
+            Strictness::Lenient => self.validate_leniently()?,
+        }
+
+        if self.weight == 0 {
+            return Err(InvalidService::Weight);
+        }
+        match self.address.filter(IpAddr::is_unspecified) {
+            Some(address) => Err(InvalidService::Address(address)),
+            None => Ok(()),
+        }
+    }
+
+    fn validate_leniently(&self) -> Result<(), InvalidService> {
+        for (key, bytes) in [("name", self.name.len()), ("id", self.id.len())] {
+            if !(1..=FREE_NAME_MAX).contains(&bytes) {
+                return Err(InvalidService::Length { key, bytes });
+            }
+        }
+        if self.meta.get("").is_some() { Err(InvalidService::Meta(String::new())) } else { Ok(()) }
+    }
+
+    fn validate_strictly(&self) -> Result<(), InvalidService> {
         let is_invalid = |text: &str| text.is_empty() || has_control_character(text);
 
-        let is_lenient = strictness == Strictness::Lenient;
-        let is_dotted = self.name.len() <= ID_MAX && self.name.split('.').all(is_name);
-
-        if !(is_name(&self.name) || (is_lenient && is_dotted)) {
+        if !is_name(&self.name) {
             return Err(InvalidService::Name(self.name.to_string()));
         }
         if !is_id(&self.id) {
             return Err(InvalidService::Id(self.id.to_string()));
         }
-        if self.port == 0 && !is_lenient {
+        if self.port == 0 {
             return Err(InvalidService::Port);
         }
-        if self.weight == 0 {
-            return Err(InvalidService::Weight);
-        }
-        if let Some(address) = self.address.filter(IpAddr::is_unspecified) {
-            return Err(InvalidService::Address(address));
-        }
-        self.details().validate()?;
         if let Some(tag) = self.tags.iter().find(|tag| is_invalid(tag)) {
             return Err(InvalidService::Tag(tag.to_string()));
         }
@@ -190,6 +201,17 @@ impl Service {
     /// The name that all instances of a service share.
     pub(crate) fn lower_name(&self) -> String {
         self.name.as_str().to_ascii_lowercase()
+    }
+
+    /// The name in lower case, or a derived one if it would need quotes in a configuration file.
+    pub(crate) fn safe_name(&self) -> String {
+        let name = self.lower_name();
+        if name.split('.').all(is_name) { name } else { derive_name(name.as_bytes(), "service") }
+    }
+
+    /// The ID, or a derived one if it would need quotes in a configuration file.
+    pub(crate) fn safe_id(&self) -> String {
+        if is_id(&self.id) { self.id.to_string() } else { derive_name(self.id.as_bytes(), "id") }
     }
 
     pub(crate) fn has_name(&self, name: &str) -> bool {
@@ -219,15 +241,20 @@ impl Service {
 
     /// The address, if it is a host name.
     pub(crate) fn host(&self) -> Option<&str> {
-        Some(self.details().host.as_str()).filter(|host| !host.is_empty())
+        Some(self.details().host.as_str()).filter(|host| !host.is_empty() && is_host(host))
     }
 
-    /// Its own IP address or host name. Empty if it has the address of its member.
+    /// The address, if it is neither an IP address nor a host name, such as a URL. It can be any text.
+    pub(crate) fn free_address(&self) -> Option<&str> {
+        Some(self.details().host.as_str()).filter(|host| !host.is_empty() && !is_host(host))
+    }
+
+    /// Its own address of any kind. Empty if it has the address of its member.
     pub(crate) fn address_text(&self) -> String {
         self.address.map_or_else(|| self.details().host.clone(), |ip| ip.to_string())
     }
 
-    /// The host name or the IP address, on a member with this address.
+    /// The host name or the IP address, on a member with this address. It is never the free address.
     pub(crate) fn address_on(&self, member: IpAddr) -> String {
         self.host().map_or_else(|| self.address.unwrap_or(member).to_string(), str::to_owned)
     }

@@ -158,6 +158,10 @@ impl Functions {
             let mut pairs = Vec::new();
             for row in rows {
                 let Row::Value(key, value) = row else { continue };
+                // Consul keeps an empty key for each folder.
+                if key.ends_with('/') && value.as_deref() == Some("") {
+                    continue;
+                }
                 pairs.push((key.strip_prefix(&prefix).unwrap_or(&key).to_owned(), utf8(&key, value)?));
             }
             Ok(Some(Value::from_pairs(pairs)))

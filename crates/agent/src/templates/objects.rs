@@ -114,8 +114,12 @@ impl Object for Instance {
         let service = &self.service;
         let ip = self.member.entry.ip;
         Some(match key.as_str()? {
-            "name" => service.lower_name().into(),
-            "id" => service.id.as_str().into(),
+            "name" => service.safe_name().into(),
+            "id" => service.safe_id().into(),
+            "raw_name" => service.name.as_str().into(),
+            "raw_id" => service.id.as_str().into(),
+            "raw_addr" => service.address_text().into(),
+            "ip" => service.details().host.is_empty().then(|| service.address_on(ip)).into(),
             "node" => Value::from_dyn_object(self.member.clone()),
             "addr" => service.address_on(ip).into(),
             "port" => service.port().into(),

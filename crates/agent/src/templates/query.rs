@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::model::instance::Instance;
+use crate::model::names::may_be_derived;
 use crate::model::node::Node;
 use crate::model::outages::Outage;
 use crate::model::service::Service;
@@ -55,9 +56,23 @@ impl InstanceRow {
         Self {
             member: MemberRow::of(instance.node),
             // Templates do not show the checks.
-            service: Service { checks: Box::default(), ..instance.service.clone() },
+            service: Service {
+                checks: Box::default(),
+                weight: instance.weight(),
+                ..instance.service.clone()
+            },
             status: instance.status().as_str().to_owned(),
-            is_available: instance.is_available(),
+            is_available: is_usable(instance),
         }
     }
+}
+
+/// Whether an instance is available, and has an address that a configuration file can take.
+pub(super) fn is_usable(instance: &Instance<'_>) -> bool {
+    instance.is_available() && instance.service.free_address().is_none()
+}
+
+/// A template may pass the field `name` of an instance back, which can be a derived name.
+pub(super) fn is_named(service: &Service, name: &str) -> bool {
+    service.has_name(name) || (may_be_derived(name) && service.safe_name() == name)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serfdom::proto::serf::Readiness;
 use serfdom::{Serf, SharedValue};
 
-use super::query::{InstanceRow, MemberRow, Query, Row, Text};
+use super::query::{InstanceRow, MemberRow, Query, Row, Text, is_named, is_usable};
 use super::usage::{Rendering, Usage};
 use crate::model::catalog::{AWAITS_SERVICES, Catalog};
 use crate::model::confirmation::Unconfirmed;
@@ -128,7 +128,7 @@ impl Snapshot {
         let members: Vec<_> = self.catalog.available(selector).filter(has_no_instance).collect();
         let withdrawn = withdrawn(members.iter().map(|node| (&node.name, node.rank())));
 
-        instances.iter().filter(|instance| instance.is_available()).count() + members.len() - withdrawn.len()
+        instances.iter().filter(|instance| is_usable(instance)).count() + members.len() - withdrawn.len()
     }
 
     /// Passes the rows of an answer to `send` one by one, so that a large cluster is never copied as a whole.
@@ -142,11 +142,10 @@ impl Snapshot {
                     return Err(error.clone());
                 }
                 let instances = self.catalog.instances(|_, service| {
-                    name.as_ref().is_none_or(|name| service.has_name(name))
+                    name.as_ref().is_none_or(|name| is_named(service, name))
                         && tag.as_ref().is_none_or(|tag| service.has_tag(tag))
                 });
-                for instance in instances.iter().filter(|instance| !only_available || instance.is_available())
-                {
+                for instance in instances.iter().filter(|instance| !only_available || is_usable(instance)) {
                     send(Row::Instance(Box::new(InstanceRow::of(instance))));
                 }
             }

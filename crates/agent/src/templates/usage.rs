@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::query::{InstanceRow, MemberRow, Query};
+use super::query::{InstanceRow, MemberRow, Query, is_named};
 use crate::model::catalog::Catalog;
 use crate::model::instance::Instance;
 use crate::model::node::Node;
@@ -87,6 +87,6 @@ impl Usage {
 
 fn instances(node: Option<&Node>, name: Option<&str>) -> Vec<InstanceRow> {
     let all = node.into_iter().flat_map(Instance::all_of);
-    let selected = all.filter(|instance| name.is_none_or(|name| instance.service.has_name(name)));
+    let selected = all.filter(|instance| name.is_none_or(|name| is_named(instance.service, name)));
     selected.map(|instance| InstanceRow::of(&instance)).collect()
 }

@@ -84,7 +84,7 @@ fn rejected_request_names_its_cause_and_changes_nothing() {
     for (path, body, status, cause) in [
         ("service/register", json!({"Port": 80}), 400, "'Name'"),
         ("service/register", json!({"Name": "web", "Port": 65536}), 400, "'Port'"),
-        ("service/register", json!({"Name": "web", "Address": "a b"}), 400, "host name"),
+        ("service/register", json!({"Name": "web", "Address": "0.0.0.0"}), 400, "no client can reach"),
         ("service/register", json!({"Name": "web", "Connect": {"SidecarService": {}}}), 501, "mesh"),
         ("service/register", with_check(json!({"Args": ["true"], "Interval": "1s"})), 400, "command"),
         ("service/register", with_check(json!({"OSService": "web", "Interval": "1s"})), 501, "'OSService'"),

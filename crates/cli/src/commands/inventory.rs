@@ -150,7 +150,7 @@ fn service_variables(instance: &InstanceDocument) -> Value {
     json!({
         "name": literal(&instance.name),
         "id": literal(&instance.id),
-        "addr": instance.addr,
+        "addr": instance.raw_addr.as_deref().map_or_else(|| json!(instance.addr), literal),
         "port": instance.port,
         "weight": instance.weight,
         "tags": Value::from_iter(instance.tags.iter().map(|tag| literal(tag))),

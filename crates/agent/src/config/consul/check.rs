@@ -22,7 +22,6 @@ use crate::checks::url::Url;
 use crate::checks::{Check, EVERY_MIN, Test};
 use crate::model::service::ID_MAX;
 use crate::model::service::details::CheckDetails;
-use crate::model::tags::has_control_character;
 use crate::support::duration_text::{self, is_unset};
 use crate::support::text::logged_name;
 
@@ -117,7 +116,7 @@ pub(crate) enum InvalidConsulChecks {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidConsulCheck {
     /// The text of this key is invalid.
-    #[error("set '{0}' to 1 to {NAME_MAX} bytes, without control characters")]
+    #[error("set '{0}' to 1 to {NAME_MAX} bytes")]
     Name(&'static str),
     #[error("the agent uses this ID for its own checks; set another one")]
     ReservedId,
@@ -206,7 +205,7 @@ impl ConsulCheck {
 
     fn validate_names(&self) -> Result<(), InvalidConsulCheck> {
         for (key, text) in [("ID", &self.id), ("Name", &self.name)] {
-            if text.is_empty() || text.len() > NAME_MAX || has_control_character(text) {
+            if text.is_empty() || text.len() > NAME_MAX {
                 return Err(InvalidConsulCheck::Name(key));
             }
         }

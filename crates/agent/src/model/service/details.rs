@@ -5,9 +5,7 @@ use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
-use super::InvalidService;
 use crate::model::names::LABEL_MAX;
-use crate::model::tags::has_control_character;
 
 /// Maximum length of a host name in bytes, as in DNS.
 const HOST_MAX: usize = 253;
@@ -25,7 +23,7 @@ pub(super) static NONE: Details = Details {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Details {
-    /// The address of the service if it is a host name, or else empty.
+    /// The address of the service if it is not an IP address, or else empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) host: String,
     /// The weight while a check warns. It may be 0.
@@ -61,23 +59,8 @@ pub(crate) struct CheckDetails {
     pub(crate) kind: String,
 }
 
-impl Details {
-    pub(super) fn validate(&self) -> Result<(), InvalidService> {
-        if !self.host.is_empty() && !is_host(&self.host) {
-            return Err(InvalidService::Host(self.host.clone()));
-        }
-
-        for (name, TaggedAddress { address, .. }) in &self.tagged_addresses {
-            if name.is_empty() || has_control_character(name) || has_control_character(address) {
-                return Err(InvalidService::TaggedAddress(name.clone()));
-            }
-        }
-        Ok(())
-    }
-}
-
 /// A host name is safe in DNS, in URLs and in configuration files. Names of containers may have `_`.
-fn is_host(text: &str) -> bool {
+pub(super) fn is_host(text: &str) -> bool {
     let is_label = |label: &str| {
         (1..=LABEL_MAX).contains(&label.len())
             && !label.starts_with('-')

@@ -6,7 +6,7 @@ use serfdom::MemberState;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
 
 use super::announcement::{Announcement, Problems, Records, node_records, service_record};
-use super::{CheckResult, Service, Strictness};
+use super::{CheckResult, FREE_NAME_MAX, Service, Strictness};
 use crate::model::document::{instance_document, service_documents};
 use crate::model::instance::Instance;
 use crate::model::node::Node;
@@ -71,6 +71,18 @@ fn invalid_fields_are_named() {
     );
 }
 
+#[test]
+fn free_texts_are_announced_up_to_the_length_of_a_key() {
+    for text in ["a/b #c:[d]@e", " ", "a\nb", &"x".repeat(FREE_NAME_MAX)] {
+        let service = Service { tags: ["".into(), text.into()].into(), ..Service::new(text, 0) };
+        let announcement = Announcement { services: vec![service.into()], ..Announcement::default() };
+        assert_eq!(Announcement::decode(&encode(&announcement)), announcement);
+    }
+
+    let error = Service::new(&"x".repeat(FREE_NAME_MAX + 1), 0).validate(Strictness::Lenient);
+    assert_eq!(error.expect_err("too long").to_string(), "'name' has 497 bytes; use 1 to 496");
+}
+
 /// Agents of different versions read each other's records.
 #[test]
 fn format_of_the_records_does_not_change() {
@@ -98,7 +110,7 @@ fn invalid_records_of_a_peer_are_left_out_and_unknown_fields_are_ignored() {
         ("serfdom:checks", "{"),
         ("serfdom:service:a", r#"{"id":"a","name":"a","port":80,"weight":1,"later":[1]}"#),
         ("serfdom:service:b", r#"{"id":"a","name":"b","port":80,"weight":1}"#),
-        ("serfdom:service:c", r#"{"id":"c","name":"c\nserver x","port":80,"weight":1}"#),
+        ("serfdom:service:c", r#"{"id":"c","name":"","port":80,"weight":1}"#),
         ("serfdom:service:d\n", r#"{"id":"d","name":"d","port":"\n","weight":1}"#),
     ];
     let records = records.map(|(key, value)| (key.into(), Some(value.into()))).into();

@@ -21,6 +21,7 @@ use tokio::sync::broadcast::{self, error::RecvError};
 
 use self::recent::Recent;
 use self::timestamp::Timestamps;
+use super::text::printable;
 
 /// The subsystems of the servers. Below the level of warnings, their lines report connections and requests.
 const SERVERS: [&str; 3] = ["agent.ipc", "agent.http", "agent.dns"];
@@ -186,9 +187,16 @@ impl log::Log for Log {
             "serfdom" => "serf",
             other => other,
         };
-        if self.enabled(record.metadata()) {
-            self.write(record.level(), subsystem, &record.args().to_string());
+        if !self.enabled(record.metadata()) {
+            return;
         }
+
+        // The core names services and checks, which can be any text. Other modules log the lines of commands.
+        let mut text = record.args().to_string();
+        if record.module_path().is_some_and(|path| path.starts_with("serfdom_agent::core")) {
+            text = printable(&text);
+        }
+        self.write(record.level(), subsystem, &text);
     }
 
     fn flush(&self) {}

@@ -128,6 +128,10 @@ fn instance_row(instance: &InstanceDocument, drained_members: &BTreeSet<String>)
 }
 
 pub(super) fn endpoint(instance: &InstanceDocument) -> String {
+    if let Some(address) = &instance.raw_addr {
+        return address.clone();
+    }
+
     let address = &instance.addr;
     match instance.port {
         Some(port) if address.contains(':') => format!("[{address}]:{port}"),

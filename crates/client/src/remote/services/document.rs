@@ -37,6 +37,9 @@ pub struct InstanceDocument {
     pub site: Option<String>,
     /// The IP address or host name of the service, or else the IP address of the member.
     pub addr: String,
+    /// An address of Consul's API that is neither an IP address nor a host name, such as a URL. `addr` is then empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raw_addr: Option<String>,
     /// The port. A service with Consul's definition may have none.
     pub port: Option<u16>,
     /// Its share of the traffic, relative to the other instances.

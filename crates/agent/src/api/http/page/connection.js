@@ -142,7 +142,7 @@ class Session {
     /** @param {string} kind @param {{instance?: ListedInstance}} change */
     const receive = (kind, { instance }) => {
       if (instance) {
-        const key = `${instance.id} ${instance.node}`;
+        const key = JSON.stringify([instance.id, instance.node]);
         if (kind === "removed") instances.delete(key);
         else instances.set(key, instance);
       }

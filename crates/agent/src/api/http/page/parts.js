@@ -30,7 +30,8 @@ export function tags(texts, target) {
 }
 
 /** @param {ListedInstance} instance */
-export function endpoint({ addr, port }) {
+export function endpoint({ addr, raw_addr, port }) {
+  if (raw_addr) return raw_addr;
   if (port === null) return addr;
   return addr.includes(":") ? `[${addr}]:${port}` : `${addr}:${port}`;
 }

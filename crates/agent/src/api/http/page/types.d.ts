@@ -39,6 +39,7 @@ interface ListedInstance {
   id: string;
   node: string;
   addr: string;
+  raw_addr?: string;
   port: number | null;
   weight: number;
   tags: string[];

@@ -1,6 +1,7 @@
 //! The document that Prometheus polls: members, or the instances of services.
 
 use std::collections::BTreeMap;
+use std::net::Ipv6Addr;
 
 use axum::response::{IntoResponse, Response};
 use axum::{Json, http::header::CONTENT_TYPE};
@@ -49,7 +50,7 @@ pub(in crate::api::http) struct PrometheusQuery {
 /// A member or an instance as a target of Prometheus.
 #[derive(Serialize, ToSchema)]
 struct TargetGroup {
-    /// One address, as `IP:PORT`.
+    /// One address, as `HOST:PORT`. An instance without a port, or with a URL as its address, has only the address.
     targets: Vec<String>,
     /// `__meta_serf_name`, `_address`, `_status`, `_available`, `_unreachable`, and `_tag_KEY` for each tag. An instance
     /// also has `__meta_serf_service`, and `_service_` with `id`, `address`, `port`, `weight`, `status`, `tags` and
@@ -101,14 +102,20 @@ fn instances(catalog: &Catalog, members: &Selector, selection: &Selection, all: 
     let selected = selected_on(selection, catalog, |node| members.selects(node));
     let listed = selected.iter().filter(|instance| all || instance.is_available());
 
-    // A service without a port is no target.
     let group = |instance: &Instance<'_>| {
-        Some(TargetGroup { targets: vec![instance.endpoint()?], labels: instance_labels(instance) })
+        let target = instance.endpoint().unwrap_or_else(|| bare_target(instance));
+        TargetGroup { targets: vec![target], labels: instance_labels(instance) }
     };
 
     let mut json = serde_json::Serializer::new(Vec::new());
-    json.collect_seq(listed.filter_map(group)).expect("maps have string keys, and the output is in memory");
+    json.collect_seq(listed.map(group)).expect("maps have string keys, and the output is in memory");
     ([(CONTENT_TYPE, "application/json")], json.into_inner()).into_response()
+}
+
+/// The address alone, as the Blackbox exporter takes it. Prometheus needs brackets around an IPv6 address.
+fn bare_target(instance: &Instance<'_>) -> String {
+    let address = instance.address();
+    if address.parse::<Ipv6Addr>().is_ok() { format!("[{address}]") } else { address }
 }
 
 fn member_labels(node: &Node, is_available: bool) -> BTreeMap<String, String> {
@@ -137,7 +144,7 @@ fn instance_labels(instance: &Instance<'_>) -> BTreeMap<String, String> {
     labels.insert("__meta_serf_service_id".into(), service.id.to_string());
     labels.insert("__meta_serf_service_address".into(), instance.address());
     labels.insert("__meta_serf_service_port".into(), service.port.to_string());
-    labels.insert("__meta_serf_service_weight".into(), service.weight.to_string());
+    labels.insert("__meta_serf_service_weight".into(), instance.weight().to_string());
     labels.insert("__meta_serf_service_status".into(), instance.status().as_str().to_owned());
 
     // With a comma at both ends, `.*,v2,.*` matches a tag at any position.

@@ -132,7 +132,8 @@ fn with_roles(catalog: &Catalog, endpoints: &Endpoints, by: &str) -> Document {
 fn by_service(instances: Vec<Instance<'_>>) -> Services<'_> {
     let mut services = Services::new();
     for instance in instances {
-        services.entry(instance.service.lower_name()).or_default().push(instance);
+        // In Traefik, `@` in a name selects a provider.
+        services.entry(instance.service.safe_name()).or_default().push(instance);
     }
     services
 }
@@ -155,9 +156,9 @@ fn document(services: &Services<'_>, roles: &Roles<'_>) -> Document {
     Document { http: Some(Http { services }) }
 }
 
-/// `None` for a service without a port.
+/// `None` for an instance without an endpoint.
 fn instance_server(instance: &Instance<'_>) -> Option<Server> {
-    let weight = Some(instance.service.weight).filter(|weight| *weight != WEIGHT_DEFAULT);
+    let weight = Some(instance.weight()).filter(|weight| *weight != WEIGHT_DEFAULT);
     Some(Server { url: format!("http://{}", instance.endpoint()?), weight })
 }
 

@@ -56,7 +56,7 @@ function instancesPanel(instances) {
   const { shown, more } = parts.firstRows(instances);
   const rows = shown.map((it) =>
     parts.row(
-      `${it.id} ${it.node}`,
+      JSON.stringify([it.id, it.node]),
       [parts.memberLink(it.node), it.id !== it.name && h("p.muted", null, parts.untrusted(it.id))],
       parts.stateWithReasons(it),
       [parts.untrusted(parts.endpoint(it)), it.weight !== 1 && h("span.muted", null, ` weight ${it.weight}`)],
