@@ -73,10 +73,9 @@ def common_values(request: str, consul: Record, ours: Record) -> None:
 
 
 def unknown_datacenter_in_dns(request: str, consul: Record, ours: Record) -> None:
-    """A name in an unknown datacenter gets NXDOMAIN. Consul 1.7.3 answers SERVFAIL."""
+    """The SERVFAIL for an unknown datacenter lacks the flag AA."""
     if ".lon.consul" in request:
-        assert ours["code"] == ["NXDOMAIN"], ours
-        replace(consul, ours)
+        consul["authoritative"] = False
 
 
 def query_metadata(request: str, consul: Record, ours: Record) -> None:

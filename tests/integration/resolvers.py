@@ -1,16 +1,19 @@
 #!/usr/bin/env python3
-"""Runs the DNS server with dig, BIND, Unbound, HAProxy and systemd-resolved. See README.md."""
+"""Runs the DNS server with dig, BIND, Unbound, dnsmasq, HAProxy and systemd-resolved. See README.md."""
 
+import json
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.request import Request
 
-from harness import get, isolate, run, start, until, write
+from harness import HTTP, TIMEOUT, get, isolate, run, start, until, write
 from run import block
 
 REQUIRED = ["apt-get", "dbus-daemon", "dig", "dnsmasq", "haproxy", "ip", "unbound"]
@@ -131,6 +134,62 @@ def unbound_resolves_a_stub_zone():
         expect(f"@127.0.0.1 -p 5301 -x {MEMBER}", ["web-1.node.serf."])
 
 
+def register(name, address):
+    body = json.dumps({"Name": name, "Port": 5432, "Address": address}).encode()
+    HTTP.open(Request("http://127.0.0.1:8500/v1/agent/service/register", body, method="PUT"), timeout=TIMEOUT).close()
+
+
+def addresses_of(name):
+    return sorted({entry[4][0] for entry in socket.getaddrinfo(name, None)})
+
+
+def for_both_domains(path):
+    return block(path) + block(path).replace("serf", "consul")
+
+
+def host_names_resolve_through_unbound_and_dnsmasq():
+    write("dnsmasq.conf", for_both_domains("/etc/dnsmasq.d/serf.conf") + f"server={MEMBER}\nlisten-address=127.0.0.53\nbind-interfaces\n")
+    write("unbound.conf", for_both_domains("/etc/unbound/unbound.conf.d/serf.conf")
+          + f'forward-zone:\n name: "example.org"\n forward-addr: {MEMBER}\n'
+          + "server:\n interface: 127.0.0.53\n do-ip6: no\n root-hints: /etc/root.hints\n")
+    dnsmasq = "dnsmasq -k --no-resolv --no-hosts --pid-file= -C"
+
+    for resolver, command in ("unbound", "unbound -d -c unbound.conf"), ("dnsmasq", f"{dnsmasq} dnsmasq.conf"):
+        outside = f"{resolver}.example.org"
+        upstream = f"{REMOTE} {dnsmasq} /dev/null --local=/#/ --host-record={outside},192.0.2.80,2001:db8::80"
+        with running("upstream", upstream), running(resolver, command):
+            expect(f"@{MEMBER} {outside}", ["192.0.2.80"])
+            expect(outside, ["192.0.2.80"])
+
+            for host, addresses in (outside, ["192.0.2.80", "2001:db8::80"]), ("web-1.node.consul", [MEMBER]), ("none.example.org", []):
+                register("db", host)
+                for domain in "serf", "consul":
+                    expect(f"_db._tcp.service.{domain} SRV", [f"1 1 5432 {host}."])
+                    expect(f"db.service.{domain} SRV", [f"1 1 5432 {host}."])
+                    if addresses:
+                        until(f"getaddrinfo through {resolver}", lambda it=domain: addresses_of(f"db.service.{it}"), addresses)
+
+            register("db", "db.service.consul")
+            until(f"an alias of itself through {resolver}", lambda: addresses_of("db.service.consul"), [AGENT])
+            expect_status(f"@127.0.0.1 -p 8600 {outside}", "REFUSED")
+
+
+def silent_resolver_delays_only_the_query_that_needs_it():
+    def query(id, name):
+        labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
+        return bytes([0, id, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0]) + labels + bytes([0, 0, 1, 0, 1])
+
+    register("slow", "slow.example.org")
+    with socket.socket(type=socket.SOCK_DGRAM) as resolver, socket.socket(type=socket.SOCK_DGRAM) as client:
+        resolver.bind(("127.0.0.53", 53))
+        client.settimeout(TIMEOUT)
+        for id, name in enumerate(["slow.service.serf", "web.service.serf"]):
+            client.sendto(query(id, name), ("127.0.0.1", 8600))
+
+        first, second = client.recv(512), client.recv(512)
+        assert (first[1], second[1]) == (1, 0) and b"\x04slow\x07example" in second, (first, second)
+
+
 def systemd_resolved_asks_the_agent_only_for_its_domain():
     unit = block("/etc/systemd/system/serf-dns.service")
     run("id systemd-resolve || useradd --system systemd-resolve")
@@ -180,7 +239,7 @@ def isolated(serf):
     os.environ.update(PATH=path, LD_LIBRARY_PATH=libraries, HOME=os.getcwd())
     create_network()
 
-    start("dns", f"serf agent -node=dns -bind={AGENT} -dns-addr=0.0.0.0:8600")
+    start("dns", f"serf agent -node=dns -bind={AGENT} -dns-addr=0.0.0.0:8600 -consul-addr=127.0.0.1:8500")
     expect("@127.0.0.1 -p 8600 dns.node.serf", [AGENT])
     start("web-1", f"{REMOTE} serf agent -node=web-1 -bind={MEMBER} -retry-join={AGENT}"
                    " -tag role=web -tag service=web -tag port=8080")
@@ -192,6 +251,8 @@ def isolated(serf):
         queries_of_rfc_8906_get_their_responses,
         bind_resolves_a_forward_zone_and_a_stub_zone,
         unbound_resolves_a_stub_zone,
+        host_names_resolve_through_unbound_and_dnsmasq,
+        silent_resolver_delays_only_the_query_that_needs_it,
         systemd_resolved_asks_the_agent_only_for_its_domain,
     ]:
         test()

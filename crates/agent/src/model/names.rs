@@ -16,7 +16,7 @@ pub(crate) fn is_hostname(text: &str) -> bool {
     text.len() <= HOSTNAME_MAX && text.split('.').all(is_label)
 }
 
-fn is_label(label: &str) -> bool {
+pub(crate) fn is_label(label: &str) -> bool {
     let has_valid_length = (1..=LABEL_MAX).contains(&label.len());
     let has_outer_dash = label.starts_with('-') || label.ends_with('-');
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::dns::{NOERROR, NXDOMAIN, REFUSED, SRV, ask, outcome, query};
+use crate::harness::dns::{NOERROR, REFUSED, SERVFAIL, SRV, ask, outcome, query};
 use crate::harness::in_process::InProcess;
 
 /// The outcomes of SRV queries for a service in the datacenters `west` and `dc1`.
@@ -18,6 +18,6 @@ fn outcomes(mut settings: Value) -> [(u8, u8); 2] {
 
 #[test]
 fn consul_names_resolve_only_if_the_api_is_on() {
-    assert_eq!(outcomes(json!({"consul_addr": ":0"})), [(NOERROR, 1), (NXDOMAIN, 0)]);
+    assert_eq!(outcomes(json!({"consul_addr": ":0"})), [(NOERROR, 1), (SERVFAIL, 0)]);
     assert_eq!(outcomes(json!({})), [(REFUSED, 0); 2]);
 }

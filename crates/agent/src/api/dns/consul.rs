@@ -17,14 +17,38 @@ pub(super) fn lookup_in_all_domains<'a>(zone: &Zone, labels: &[&'a str]) -> Resu
     let Some(consul) = &zone.consul else { return lookup(zone, labels) };
     let Some(below) = consul.domain.strip(labels) else { return lookup(zone, labels) };
 
-    let found = find_in_domain(zone, consul, below);
+    let found = match (find_in_domain(zone, consul, below), below) {
+        (Err(OptRcode::NXDOMAIN), ["dc"]) => Ok(Lookup::Parent),
+        (Err(OptRcode::NXDOMAIN), [.., datacenter, "dc"]) if is_datacenter(zone, consul, datacenter) => {
+            find_in_domain(zone, consul, &below[..below.len() - 1])
+        }
+        (found, _) => found,
+    };
     let is_native = zone.domain.strip(labels).is_some();
     match found {
         Ok(Lookup::Parent) if is_native => lookup(zone, labels).or(found),
         Err(OptRcode::NXDOMAIN) if is_native => lookup(zone, labels),
         Err(OptRcode::NXDOMAIN) if zone.domain.ends_with(labels) => Ok(Lookup::Parent),
+        Err(OptRcode::NXDOMAIN) if is_in_unknown_datacenter(zone, consul, below) => Err(OptRcode::SERVFAIL),
         _ => found,
     }
+}
+
+/// The agent cannot deny a name in a datacenter that it has no link to.
+fn is_in_unknown_datacenter(zone: &Zone, domain: &ConsulDomain, labels: &[&str]) -> bool {
+    let is_kind = |label: &str| ["service", "node", "query"].contains(&label);
+    match labels.strip_suffix(&["dc"]).unwrap_or(labels) {
+        [_, .., kind, last] => is_kind(kind) && !is_kind(last) && !is_datacenter(zone, domain, last),
+        _ => false,
+    }
+}
+
+fn is_datacenter(zone: &Zone, domain: &ConsulDomain, label: &str) -> bool {
+    label == domain.datacenter || (zone.catalog.locality().site.is_some() && is_site(zone, label))
+}
+
+fn is_site(zone: &Zone, label: &str) -> bool {
+    zone.catalog.nodes().any(|node| is_in(zone, node, Some(label)))
 }
 
 /// Finds the labels before `consul`. If they do not exist, no longer name does (RFC 8020).
@@ -49,8 +73,7 @@ fn find_in_domain<'a>(zone: &Zone, domain: &ConsulDomain, labels: &[&str]) -> Re
 
 /// Finds the labels before the name of a site.
 fn find_in_site<'a>(zone: &Zone, labels: &[&str], site: &str) -> Result<Lookup<'a>, OptRcode> {
-    let exists = zone.catalog.nodes().any(|node| is_in(zone, node, Some(site)));
-    if !exists {
+    if !is_site(zone, site) {
         return Err(if zone.catalog.awaits_join() { OptRcode::SERVFAIL } else { OptRcode::NXDOMAIN });
     }
 
@@ -105,7 +128,9 @@ fn find_service<'a>(zone: &Zone, labels: &[&str], site: Option<&str>) -> Result<
 
     let found = match labels {
         // Finding out whether a service has this tag would take a look at each.
-        [tag] if tag.starts_with('_') => Some(Lookup::Parent),
+        [label] if label.starts_with('_') => {
+            of_hosts(zone, all_instances(zone, label), site).or(Some(Lookup::Parent))
+        }
         [name, tag] if name.starts_with('_') && tag.starts_with('_') => match &tag[1..] {
             "tcp" => of_hosts(zone, all_instances(zone, &name[1..]), site),
             tag => of_hosts(zone, zone.indexes.by_service_tag.get(&name[1..], tag).to_vec(), site),

@@ -22,6 +22,8 @@ pub(super) struct Host {
     pub(super) names: Names,
     /// `None` for an instance whose address is a host name.
     pub(super) ip: Option<IpAddr>,
+    /// An address of the other family, from the tagged addresses of an instance.
+    pub(super) second_ip: Option<IpAddr>,
     /// These three save a look at the node for each record.
     pub(super) weight: u16,
     pub(super) is_unreachable: bool,
@@ -60,6 +62,10 @@ impl Host {
         self.service.as_deref()
     }
 
+    pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.ip.into_iter().chain(self.second_ip)
+    }
+
     /// The port for a name that begins with `_PORT_NAME._tcp`.
     pub(super) fn port(&self, port_name: &str) -> Option<u16> {
         match self.port {
@@ -86,6 +92,18 @@ impl Port {
             Self::Fixed(node.port(""))
         }
     }
+}
+
+/// The first and the second address of an instance. As in Consul, `lan_ipv4` and `lan_ipv6` replace that of their family.
+pub(super) fn instance_addresses(service: &Service, member: IpAddr) -> [Option<IpAddr>; 2] {
+    let details = service.details();
+    let own = details.host.is_empty().then(|| service.address.map_or(member, |ip| ip.to_canonical()));
+    let tagged = |name: &str| details.tagged_addresses.get(name)?.address.parse::<IpAddr>().ok();
+    let candidates = |name: &str| tagged(name).map(|ip| ip.to_canonical()).into_iter().chain(own);
+
+    let ipv4 = candidates("lan_ipv4").find(IpAddr::is_ipv4);
+    let ipv6 = candidates("lan_ipv6").find(IpAddr::is_ipv6);
+    if ipv4.is_none() || own.is_some_and(|ip| ip.is_ipv6()) { [ipv6, ipv4] } else { [ipv4, ipv6] }
 }
 
 /// An address as a label: `0a000001` is 10.0.0.1.

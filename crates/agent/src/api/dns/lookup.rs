@@ -1,13 +1,16 @@
 //! The native names of the zone: finds the hosts that a name stands for.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use domain::base::Name;
 use domain::base::iana::OptRcode;
 
-use super::host::{ADDRESS_LABEL, Naming};
+use super::host::{ADDRESS_LABEL, Naming, address_label};
 use super::index::{HostId, intersect};
 use super::zone::{LOCAL, NAME_SERVER, Zone};
 use crate::model::locality::Group;
+use crate::model::names::is_label;
 use crate::model::service::SERVICE_TAG;
 
 /// What a name stands for.
@@ -21,8 +24,8 @@ pub(super) enum Lookup<'a> {
     Parent,
     /// The name spells this address.
     Address(IpAddr),
-    /// The members with the address of a reverse name.
-    Reverse(Vec<HostId>),
+    /// The names that have the address of a reverse name.
+    Reverse(Vec<Name<Vec<u8>>>),
     /// At least one host. `port_name` is empty unless the name begins with `_NAME._tcp` or `_NAME._udp`. The guard
     /// applies to all hosts, and the answer has those in `group`.
     Hosts { hosts: Vec<HostId>, port_name: &'a str, order: Order, naming: Naming, group: Group },
@@ -78,13 +81,24 @@ pub(super) fn lookup<'a>(zone: &Zone, labels: &[&'a str]) -> Result<Lookup<'a>, 
     }
 }
 
-/// Finds a name outside the domain. Only the reverse names of members exist there.
+/// Finds a name outside the domain. Only the reverse names of members and instances exist there.
 fn lookup_reverse<'a>(zone: &Zone, labels: &[&str]) -> Result<Lookup<'a>, OptRcode> {
     let ip = reverse_address(labels).ok_or(OptRcode::REFUSED)?;
-    match zone.indexes.by_ip.get(&ip) {
-        [] => Err(OptRcode::REFUSED),
-        hosts => Ok(Lookup::Reverse(hosts.to_vec())),
-    }
+    let names: Vec<_> = match zone.indexes.by_ip.get(&ip) {
+        [] => services_at(zone, ip),
+        members => members.iter().map(|&id| zone.host(id).name(Naming::Native).clone()).collect(),
+    };
+    if names.is_empty() { Err(OptRcode::REFUSED) } else { Ok(Lookup::Reverse(names)) }
+}
+
+/// The services that have an instance with this address of its own, if their names are host names.
+fn services_at(zone: &Zone, ip: IpAddr) -> Vec<Name<Vec<u8>>> {
+    let hosts = zone.indexes.by_address.get(&address_label(ip));
+    let names: BTreeSet<_> =
+        hosts.iter().filter_map(|&id| Some(zone.host(id).service()?.lower_name())).collect();
+
+    let labels = names.iter().filter(|name| is_label(name));
+    labels.filter_map(|label| format!("{label}.{SERVICE_TAG}.{}", zone.domain.apex).parse().ok()).collect()
 }
 
 /// Finds the labels after `_PORT_NAME._tcp`.

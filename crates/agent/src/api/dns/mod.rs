@@ -1,15 +1,19 @@
 //! The DNS server: its sockets. [`zone`] has the hosts, [`lookup`] and [`consul`] define their names, and [`response`] writes the messages.
 
+mod alias;
 mod consul;
 mod edns;
 mod host;
 mod index;
 mod lookup;
+mod outside;
 mod response;
 mod response_limit;
+mod targets;
 #[cfg(test)]
 mod tests;
 mod udp;
+mod wire;
 mod zone;
 
 use std::fmt::Display;
@@ -29,6 +33,7 @@ use tokio::sync::{Mutex, MutexGuard, oneshot};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
 
+use self::outside::{HostLookup, OutsideNames, wait_for};
 use self::response::{Transport, respond};
 use self::response_limit::ResponseLimit;
 use self::zone::Zone;
@@ -54,6 +59,9 @@ const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 const DISTANCE_LIFETIME: Duration = Duration::from_secs(1);
 /// After this many bytes of UDP responses, the node runs before the next query is read.
 const BURST_MAX: usize = 32 << 10;
+
+/// Most UDP queries that wait for the addresses of host names. A further one is answered without them.
+const WAITING_MAX: usize = 256;
 
 /// The queries that arrive during a restart wait in this many bytes.
 const RECEIVE_BUFFER: usize = 4 << 20;
@@ -130,6 +138,7 @@ impl DnsServer {
         let random = RandomState::new();
         let state = State {
             zone: Zone::new(sockets.apex, consul_datacenter.as_deref()),
+            outside: OutsideNames::new(),
             by_distance: None,
             rng: Rng::from_seed(std::array::from_fn(|n| random.hash_one(n) as u8)),
         };
@@ -163,8 +172,26 @@ struct Responder {
 
 struct State {
     zone: Zone,
+    outside: OutsideNames,
     by_distance: Option<DistanceOrder>,
     rng: Rng,
+}
+
+/// A message of a client.
+struct Query<'a> {
+    bytes: &'a [u8],
+    transport: Transport,
+    from: SocketAddr,
+    to: IpAddr,
+    /// Whether it may wait for the addresses of host names. A query waits once.
+    may_wait: bool,
+}
+
+enum Outcome {
+    Response(Vec<u8>),
+    /// The query is to be answered after these lookups.
+    Waits(Vec<HostLookup>),
+    Invalid,
 }
 
 /// The members of the zone by round-trip time.
@@ -205,11 +232,18 @@ impl Responder {
         let mut limit = ResponseLimit::new(Instant::now());
         let mut buffer = [0; QUERY_MAX];
         let mut sent = 0;
+        let mut waiting = JoinSet::<(udp::Received, Vec<u8>)>::new();
 
         loop {
+            let mut may_wait = waiting.len() < WAITING_MAX;
             let received = tokio::select! {
                 biased;
                 _ = &mut closed => return,
+                Some(Ok((received, query))) = waiting.join_next(), if !waiting.is_empty() => {
+                    buffer[..query.len()].copy_from_slice(&query);
+                    may_wait = false;
+                    Ok(received)
+                }
                 received = udp::receive(&socket, &mut buffer) => received,
             };
             let received = match received {
@@ -230,17 +264,29 @@ impl Responder {
                 self.core.telemetry().count(|agent| agent.limited_dns_responses += 1);
             }
 
-            let response =
-                self.answer(&mut state, query, Transport::Udp(allowed), from, received.to.unwrap_or(bound));
+            let (transport, to) = (Transport::Udp(allowed), received.to.unwrap_or(bound));
+            let may_wait = may_wait && allowed > 0;
+            let outcome = self.answer(&mut state, &Query { bytes: query, transport, from, to, may_wait });
             drop(state);
 
-            if let Some(response) = response {
-                limit.spend(from.ip(), response.len().saturating_sub(query.len()));
-                if let Err(error) = udp::reply(&socket, &received, &response).await {
-                    self.log.log(format_args!("cannot send a response: {} to={from}", os_error(&error)));
+            let response = match outcome {
+                Outcome::Response(response) => response,
+                Outcome::Waits(lookups) => {
+                    let query = query.to_vec();
+                    waiting.spawn(async move {
+                        wait_for(lookups).await;
+                        (received, query)
+                    });
+                    continue;
                 }
-                sent += response.len();
+                Outcome::Invalid => continue,
+            };
+
+            limit.spend(from.ip(), response.len().saturating_sub(query.len()));
+            if let Err(error) = udp::reply(&socket, &received, &response).await {
+                self.log.log(format_args!("cannot send a response: {} to={from}", os_error(&error)));
             }
+            sent += response.len();
             if sent > BURST_MAX {
                 sent = 0;
                 yield_now().await;
@@ -259,7 +305,16 @@ impl Responder {
         let query = &mut buffer[..length];
         stream.read_exact(query).await.ok()?;
 
-        let response = self.answer(&mut *self.current_state().await, query, Transport::Tcp, from, to)?;
+        let mut query = Query { bytes: query, transport: Transport::Tcp, from, to, may_wait: true };
+        let response = loop {
+            let outcome = self.answer(&mut *self.current_state().await, &query);
+            match outcome {
+                Outcome::Response(response) => break response,
+                Outcome::Waits(lookups) => wait_for(lookups).await,
+                Outcome::Invalid => return None,
+            }
+            query.may_wait = false;
+        };
 
         let length = u16::try_from(response.len()).ok()?;
         let message = [&length.to_be_bytes()[..], &response].concat();
@@ -279,15 +334,9 @@ impl Responder {
     }
 
     /// Returns the response to a message, and counts it.
-    fn answer(
-        &self,
-        state: &mut State,
-        query: &[u8],
-        transport: Transport,
-        from: SocketAddr,
-        to: IpAddr,
-    ) -> Option<Vec<u8>> {
-        let State { zone, by_distance, rng } = state;
+    fn answer(&self, state: &mut State, query: &Query<'_>) -> Outcome {
+        let Query { bytes, transport, from, to, may_wait } = *query;
+        let State { zone, outside, by_distance, rng } = state;
         let mut server = to.to_canonical();
         // Not all systems report the address that a datagram was sent to.
         if server.is_unspecified()
@@ -300,14 +349,27 @@ impl Responder {
         by_distance.take_if(|order| now.duration_since(order.sorted_at) >= DISTANCE_LIFETIME);
         let sort =
             || DistanceOrder { slots: zone.by_distance(&self.core.catalog().round_trips()), sorted_at: now };
-        match respond(zone, query, transport, server, rng, || &by_distance.get_or_insert_with(sort).slots) {
+
+        let mut awaited = Vec::new();
+        let mut addresses_of = |name: &Name<Vec<u8>>| outside.addresses(name, &mut awaited);
+        let result = respond(
+            zone,
+            bytes,
+            transport,
+            server,
+            rng,
+            || &by_distance.get_or_insert_with(sort).slots,
+            &mut addresses_of,
+        );
+        match result {
+            Ok(_) if may_wait && !awaited.is_empty() => Outcome::Waits(awaited),
             Ok(response) => {
                 self.count_response(&response, from);
-                Some(response)
+                Outcome::Response(response)
             }
             Err(error) => {
                 self.report_invalid(error, from);
-                None
+                Outcome::Invalid
             }
         }
     }

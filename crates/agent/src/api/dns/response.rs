@@ -4,19 +4,23 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 
 use domain::base::iana::{Class, Opcode, OptRcode};
-use domain::base::message_builder::{AdditionalBuilder, AnswerBuilder, PushError, RecordSectionBuilder};
-use domain::base::rdata::ComposeRecordData;
+use domain::base::message_builder::{AdditionalBuilder, AnswerBuilder, PushError};
 use domain::base::record::ComposeRecord;
-use domain::base::wire::Composer;
 use domain::base::{Header, Message, MessageBuilder, Name, ParsedName, Question, Rtype, ToName, Ttl};
-use domain::rdata::{A, Aaaa, Cname, Ns, Ptr, Soa, Srv, Txt};
+use domain::rdata::{Cname, Ns, Ptr, Soa, Srv, Txt};
 use serfdom_proto::swim::Rng;
 
+use super::alias::{Aliases, Outside, Place};
 use super::consul::lookup_in_all_domains;
 use super::edns::{Edns, Malformed};
 use super::host::{Host, Naming};
 use super::index::HostId;
 use super::lookup::{Lookup, Order};
+use super::targets::{Selection, Target};
+use super::wire::{
+    FIELDS_SIZE, HEADER_SIZE, POINTER_MARK, POINTER_SIZE, Pushed, QUESTION, Record, TTL, push_address,
+    text_labels,
+};
 use super::zone::{Domain, Family, Zone};
 use crate::model::catalog::Slot;
 
@@ -24,31 +28,13 @@ use crate::model::catalog::Slot;
 const UDP_MIN: usize = 512;
 /// The size of a UDP query that EDNS announces, in bytes. It fits into one packet on all IPv6 paths.
 const ANNOUNCED_SIZE: u16 = 1232;
-/// Members change at any time, so clients must not cache records.
-const TTL: Ttl = Ttl::ZERO;
-/// Size of the header in bytes. The question follows it.
-const HEADER_SIZE: usize = 12;
-/// Size of the type, class, TTL and length of a record, in bytes.
-const FIELDS_SIZE: usize = 10;
-/// Size of the priority, weight and port of an SRV record, in bytes. The target follows them.
-const SRV_FIELDS_SIZE: usize = 6;
 /// Size of an OPT record without options, in bytes. It has the fields, and the root as its name.
 const OPT_SIZE: usize = 1 + FIELDS_SIZE;
-/// Size of a compressed name in bytes.
-const POINTER_SIZE: usize = 2;
 /// Size of an A record in bytes.
 const ADDRESS_SIZE: usize = POINTER_SIZE + FIELDS_SIZE + 4;
-/// The bits that mark the first byte of a compressed name.
-const POINTER_MARK: u8 = 0xc0;
-/// The first position that a compressed name cannot refer to.
-const POINTER_LIMIT: usize = 1 << 14;
-/// The name of the question, compressed.
-const QUESTION: &[u8] = &pointer(HEADER_SIZE);
 
 /// Hosts of the zone, in the order of the answer.
 type Hosts<'a> = &'a mut dyn Iterator<Item = HostId>;
-/// Adding records fails at the first one that does not fit.
-type Pushed = Result<(), PushError>;
 
 /// How a response reaches the client.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,6 +53,7 @@ pub(super) fn respond<'a>(
     server: IpAddr,
     rng: &mut Rng,
     by_distance: impl FnOnce() -> &'a [Slot],
+    outside: Outside<'_>,
 ) -> Result<Vec<u8>, &'static str> {
     let query = Message::from_octets(query).map_err(|_| "it is shorter than a DNS header")?;
     // Two servers could otherwise answer each other forever.
@@ -97,6 +84,8 @@ pub(super) fn respond<'a>(
         answer,
         targets: Vec::new(),
         has_ns: false,
+        wants_recursion: query.header().rd(),
+        aliases: Aliases::new(zone, outside),
     };
     let code = if query.header().opcode() != Opcode::QUERY {
         OptRcode::NOTIMP
@@ -167,18 +156,12 @@ struct Response<'a> {
     has_ns: bool,
     /// The targets of SRV records. Their addresses go into the additional section.
     targets: Vec<Target<'a>>,
+    /// Whether the query has the flag RD, as those of programs and of forwarders do.
+    wants_recursion: bool,
+    aliases: Aliases<'a>,
 }
 
-/// The host that an SRV record refers to.
-struct Target<'a> {
-    host: &'a Host,
-    name: &'a Name<Vec<u8>>,
-    port: u16,
-    /// The position of the host's name in the message.
-    position: usize,
-}
-
-impl<'z> Response<'z> {
+impl Response<'_> {
     /// Adds the records that a question asks for. Returns the response code.
     fn answer_question<'a>(
         &mut self,
@@ -206,20 +189,20 @@ impl<'z> Response<'z> {
             Lookup::NameServer => self.push_single_address(rtype, self.server),
             Lookup::Address(ip) => self.push_single_address(rtype, ip),
             Lookup::Parent => Ok(()),
-            Lookup::Reverse(hosts) if [Rtype::PTR, Rtype::ANY].contains(&rtype) => self.push_names(&hosts),
+            Lookup::Reverse(names) if [Rtype::PTR, Rtype::ANY].contains(&rtype) => self.push_names(&names),
             Lookup::Reverse(_) => return OptRcode::REFUSED,
             Lookup::Hosts { mut hosts, port_name, order, naming, group } => {
-                // A name has one CNAME record at most, and no addresses beside it (RFC 2181, section 10.1).
+                // A resolver that walks the tree asks for A first, and follows a CNAME away from the SRV records
+                // (RFC 9156). It does not ask for recursion.
                 let is_alias = [Rtype::A, Rtype::AAAA, Rtype::CNAME, Rtype::ANY].contains(&rtype)
+                    && self.wants_recursion
+                    && !labels[0].starts_with('_')
                     && self.zone.have_host_names(&hosts, group);
-                match rtype {
-                    _ if is_alias => {}
-                    Rtype::ANY => self.zone.retain_with_ip(&mut hosts),
-                    Rtype::A => self.zone.retain_family(&mut hosts, Family::Ipv4),
-                    Rtype::AAAA => self.zone.retain_family(&mut hosts, Family::Ipv6),
-                    _ => {}
-                }
-                self.zone.withdraw_unreachable(&mut hosts, (rtype == Rtype::SRV).then_some(port_name));
+                let family = Family::of_type(rtype);
+                let needs_port = rtype == Rtype::SRV && naming == Naming::Native;
+
+                self.zone.retain_family(&mut hosts, family);
+                self.zone.withdraw_unreachable(&mut hosts, needs_port.then_some(port_name));
                 self.zone.retain_group(&mut hosts, group);
 
                 let ordered: Hosts<'_> = match order {
@@ -227,9 +210,9 @@ impl<'z> Response<'z> {
                     Order::Random => &mut shuffled(hosts, rng),
                 };
                 match rtype {
-                    _ if is_alias => self.push_alias(ordered),
+                    _ if is_alias => self.push_alias(ordered, rtype),
                     Rtype::SRV => self.push_services(ordered, port_name, order, naming),
-                    Rtype::A | Rtype::AAAA | Rtype::ANY => self.push_addresses(ordered),
+                    Rtype::A | Rtype::AAAA | Rtype::ANY => self.push_addresses(ordered, family),
                     Rtype::TXT if naming == Naming::Consul => self.push_node_metadata(ordered),
                     Rtype::TXT => self.push_tags(ordered),
                     _ => Ok(()),
@@ -263,38 +246,60 @@ impl<'z> Response<'z> {
         Ok(())
     }
 
-    /// Adds one PTR record for each member.
-    fn push_names(&mut self, hosts: &[HostId]) -> Pushed {
-        for &host in hosts {
-            let name = self.zone.host(host).name(Naming::Native);
+    /// Adds one PTR record for each name.
+    fn push_names(&mut self, names: &[Name<Vec<u8>>]) -> Pushed {
+        for name in names {
             self.answer.push(Record { owner: QUESTION, data: Ptr::new(name) })?;
         }
         Ok(())
     }
 
-    /// Adds the address of each host. An address that hosts share appears once.
-    fn push_addresses(&mut self, hosts: Hosts<'_>) -> Pushed {
+    /// Adds the addresses of each host, also those behind a host name. An address that hosts share appears once.
+    fn push_addresses(&mut self, hosts: Hosts<'_>, family: Family) -> Pushed {
         let mut added = HashSet::with_capacity(UDP_MIN / ADDRESS_SIZE);
-        for host in hosts {
-            if let Some(ip) = self.zone.host(host).ip
-                && added.insert(ip)
-            {
-                push_address(&mut self.answer, QUESTION, ip)?;
+        let mut push = |ip: IpAddr| {
+            if family.has(ip) && added.insert(ip) {
+                push_address(&mut self.answer, QUESTION, ip)
+            } else {
+                Ok(())
+            }
+        };
+
+        for id in hosts {
+            let host = self.zone.host(id);
+            if let Some(ip) = host.ip {
+                push(ip)?;
+                host.second_ip.map_or(Ok(()), &mut push)?;
+            } else {
+                self.aliases.follow(id).addresses.into_iter().try_for_each(&mut push)?;
             }
         }
         Ok(())
     }
 
-    /// Adds a CNAME record with the host name of the first host.
-    fn push_alias(&mut self, hosts: Hosts<'_>) -> Pushed {
-        let Some(host) = hosts.next() else { return Ok(()) };
-        let name = self.zone.host(host).name(Naming::Native);
-        self.answer.push(Record { owner: QUESTION, data: Cname::new(name) })
+    /// Adds a CNAME record and its addresses. A name has one such record at most (RFC 2181, section 10.1).
+    fn push_alias(&mut self, hosts: Hosts<'_>, rtype: Rtype) -> Pushed {
+        let Some((id, alias)) = self.aliases.choose(hosts, Family::of_type(rtype)) else { return Ok(()) };
+
+        let mut owner = QUESTION;
+        if alias.place != Place::Itself {
+            let name = self.zone.host(id).name(Naming::Native);
+            self.answer.push(Record { owner, data: Cname::new(name) })?;
+            owner = name.as_slice();
+        }
+
+        if rtype != Rtype::CNAME {
+            for ip in alias.addresses {
+                push_address(&mut self.answer, owner, ip)?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds one SRV record for each host that has the port. In the order by distance, earlier hosts have priority.
     fn push_services(&mut self, hosts: Hosts<'_>, port_name: &str, order: Order, naming: Naming) -> Pushed {
-        let selection = self.select_targets(hosts, port_name, naming);
+        let room = self.answer.as_slice().len()..self.answer.push_limit().unwrap_or_default();
+        let selection = Selection::of(self.zone, hosts, port_name, naming, room);
         self.targets = selection.targets;
 
         for (index, target) in self.targets.iter().enumerate() {
@@ -303,7 +308,7 @@ impl<'z> Response<'z> {
                 Order::NearestFirst => index as u16 + 1,
                 Order::Random => 1,
             };
-            let data = Srv::new(priority, target.host.weight, target.port, target.name);
+            let data = Srv::new(priority, target.weight, target.port, target.name);
             if let Err(error) = self.answer.push(Record { owner: QUESTION, data }) {
                 self.targets.truncate(index);
                 return Err(error);
@@ -311,38 +316,6 @@ impl<'z> Response<'z> {
         }
 
         if selection.is_complete { Ok(()) } else { Err(PushError::LimitExceeded) }
-    }
-
-    /// Chooses the hosts for SRV records, by the sizes that their records will have.
-    fn select_targets(&self, hosts: Hosts<'_>, port_name: &str, naming: Naming) -> Selection<'z> {
-        let limit = self.answer.push_limit().unwrap_or_default();
-        let mut answer_end = self.answer.as_slice().len();
-        let mut addresses_size = 0;
-        // The number of hosts that fit together with their addresses.
-        let mut with_addresses = 0;
-        let mut targets = Vec::new();
-
-        for host in hosts {
-            let host = self.zone.host(host);
-            let Some(port) = host.port(port_name) else { continue };
-            let position = answer_end + POINTER_SIZE + FIELDS_SIZE + SRV_FIELDS_SIZE;
-            let target = Target { host, name: host.name(naming), port, position };
-
-            answer_end = position + target.name.len();
-            addresses_size += target.address_size();
-            if answer_end + addresses_size < limit {
-                with_addresses += 1;
-            }
-            targets.push(target);
-
-            if answer_end >= limit {
-                // The client gets only some of the hosts. With their addresses, it needs no further
-                // queries.
-                targets.truncate(with_addresses.max(1));
-                return Selection { targets, is_complete: false };
-            }
-        }
-        Selection { targets, is_complete: true }
     }
 
     /// Adds one TXT record for each host.
@@ -396,7 +369,7 @@ impl<'z> Response<'z> {
             let _ = push_address(&mut additional, self.domain.name_server.as_slice(), self.server);
         }
         for target in &self.targets {
-            if target.push_address(&mut additional).is_err() {
+            if target.push_addresses(&mut additional).is_err() {
                 break;
             }
         }
@@ -406,36 +379,6 @@ impl<'z> Response<'z> {
         }
         additional.finish()
     }
-}
-
-/// The hosts that get an SRV record.
-struct Selection<'a> {
-    targets: Vec<Target<'a>>,
-    /// Whether all hosts with the port fit.
-    is_complete: bool,
-}
-
-impl Target<'_> {
-    /// The size of the record that [`Self::push_address`] adds, in bytes.
-    fn address_size(&self) -> usize {
-        let Some(ip) = self.host.ip else { return 0 };
-        let owner_size = if self.position < POINTER_LIMIT { POINTER_SIZE } else { self.name.len() };
-        let ip_size = if ip.is_ipv4() { 4 } else { 16 };
-        owner_size + FIELDS_SIZE + ip_size
-    }
-
-    fn push_address(&self, additional: &mut AdditionalBuilder<Vec<u8>>) -> Pushed {
-        let Some(ip) = self.host.ip else { return Ok(()) };
-        let owner =
-            if self.position < POINTER_LIMIT { &pointer(self.position) } else { self.name.as_slice() };
-        push_address(additional, owner, ip)
-    }
-}
-
-/// The labels of a name as text, without the root label. A label that is not UTF-8 becomes U+FFFD.
-fn text_labels(name: &Name<Vec<u8>>) -> Vec<&str> {
-    let labels = name.iter().filter(|label| !label.is_root());
-    labels.map(|label| str::from_utf8(label.as_slice()).unwrap_or("\u{fffd}")).collect()
 }
 
 /// `node=HOSTNAME`, and the tags of a member, or the ID, the tags and the metadata of an instance.
@@ -477,36 +420,6 @@ fn push_opt(additional: &mut AdditionalBuilder<Vec<u8>>, code: OptRcode, edns: E
     });
 }
 
-/// A record with its owner in wire format, which is usually a [`pointer()`]. The positions of all names are
-/// known here. The compressors of `domain` search for them, which takes most of the time of a long response.
-struct Record<'a, D> {
-    owner: &'a [u8],
-    data: D,
-}
-
-impl<D: ComposeRecordData> ComposeRecord for Record<'_, D> {
-    fn compose_record<T: Composer + ?Sized>(&self, target: &mut T) -> Result<(), T::AppendError> {
-        target.append_slice(self.owner)?;
-        self.data.rtype().compose(target)?;
-        Class::IN.compose(target)?;
-        TTL.compose(target)?;
-        self.data.compose_len_rdata(target)
-    }
-}
-
-/// Refers to the name at this position of the message (RFC 1035, section 4.1.4).
-const fn pointer(position: usize) -> [u8; POINTER_SIZE] {
-    let [high, low] = (position as u16).to_be_bytes();
-    [POINTER_MARK | high, low]
-}
-
-fn push_address(to: &mut impl RecordSectionBuilder<Vec<u8>>, owner: &[u8], ip: IpAddr) -> Pushed {
-    match ip {
-        IpAddr::V4(ip) => to.push(Record { owner, data: A::new(ip) }),
-        IpAddr::V6(ip) => to.push(Record { owner, data: Aaaa::new(ip) }),
-    }
-}
-
 /// The zone has no secondary servers, so only the last field, the TTL of negative answers, has an effect.
 fn soa(domain: &Domain) -> impl ComposeRecord {
     const SERIAL: u32 = 1;
@@ -514,6 +427,6 @@ fn soa(domain: &Domain) -> impl ComposeRecord {
     const RETRY: Ttl = Ttl::MINUTE;
     const EXPIRE: Ttl = Ttl::DAY;
 
-    let data = Soa::new(&domain.apex, &domain.apex, SERIAL.into(), REFRESH, RETRY, EXPIRE, TTL);
+    let data = Soa::new(&domain.name_server, &domain.mailbox, SERIAL.into(), REFRESH, RETRY, EXPIRE, TTL);
     (&domain.apex, TTL, data)
 }

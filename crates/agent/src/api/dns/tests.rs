@@ -1,5 +1,6 @@
 //! Names, records, sizes and hostile queries, without sockets.
 
+mod addresses;
 mod consul;
 mod services;
 mod sites;
@@ -46,6 +47,7 @@ fn large(members: usize) -> Zone {
 fn query(question: &str, edns_size: Option<u16>) -> Vec<u8> {
     let (name, rtype) = question.split_once(' ').expect("a type");
     let mut message = MessageBuilder::new_vec().question();
+    message.header_mut().set_rd(true);
     message
         .push((Name::vec_from_str(name).expect("a name"), rtype.parse().expect("a type")))
         .expect("it fits");
@@ -61,11 +63,17 @@ fn query(question: &str, edns_size: Option<u16>) -> Vec<u8> {
     message.finish()
 }
 
+/// A resolver that has one name.
+fn outside(name: &Name<Vec<u8>>) -> Vec<IpAddr> {
+    if name.to_string() == "known.test" { vec![[192, 0, 2, 1].into()] } else { Vec::new() }
+}
+
 fn ask(zone: &Zone, query: &[u8], transport: Transport) -> Message<Vec<u8>> {
     let round_trips =
         [("g".to_owned(), Duration::from_millis(9)), ("c".to_owned(), Duration::from_millis(1))];
     let order = zone.by_distance(&round_trips.into());
-    let response = respond(zone, query, transport, SERVER, &mut Rng::from_seed([1; 32]), || &order);
+    let response =
+        respond(zone, query, transport, SERVER, &mut Rng::from_seed([1; 32]), || &order, &mut outside);
     Message::from_octets(response.expect("a response")).expect("a header")
 }
 
@@ -125,7 +133,7 @@ fn names_resolve_to_available_members() {
         ("g.node.serf TXT", r#"NOERROR "node=g" "role=web""#),
         ("1.0.0.10.in-addr.arpa PTR", "NOERROR a.node.serf., g.node.serf."),
         (&reverse, "NOERROR c.node.serf."),
-        ("serf SOA", "NOERROR serf. serf. 1 3600 60 86400 0"),
+        ("serf SOA", "NOERROR ns.serf. hostmaster.serf. 1 3600 60 86400 0"),
         ("a.node.serf AAAA", "NOERROR"),
         ("a.node.serf TYPE999", "NOERROR"),
         ("role.serf A", "NOERROR"),
@@ -197,7 +205,7 @@ fn nearest_members_come_first() {
 fn members_come_in_every_order() {
     let (zone, query, mut rng) = (large(3), query("web.role.serf A", None), Rng::from_seed([1; 32]));
     let responses: BTreeSet<_> =
-        (0..100).map(|_| respond(&zone, &query, UDP, SERVER, &mut rng, || &[]).ok()).collect();
+        (0..100).map(|_| respond(&zone, &query, UDP, SERVER, &mut rng, || &[], &mut outside).ok()).collect();
     assert_eq!(responses.len(), 6);
 }
 
@@ -241,7 +249,8 @@ fn unsupported_messages_get_their_error_code() {
     for (at, byte, code) in cases {
         assert_eq!(ask(&small(), &changed(at, byte), UDP).opt_rcode(), code);
     }
-    let response = respond(&small(), &changed(2, 0x80), UDP, SERVER, &mut Rng::from_seed([1; 32]), || &[]);
+    let response =
+        respond(&small(), &changed(2, 0x80), UDP, SERVER, &mut Rng::from_seed([1; 32]), || &[], &mut outside);
     assert_eq!(response, Err("it is a response"));
 }
 
@@ -257,8 +266,8 @@ fn damaged_queries_cause_no_panic_and_no_amplification() {
             query[at] = [0, 0xc0, rng.next_u32() as u8][rng.below(3)];
         }
         query.truncate(rng.below(400));
-        let _ = respond(&zone, &query, Transport::Tcp, SERVER, &mut rng, || &[]);
-        let response = respond(&zone, &query, Transport::Udp(0), SERVER, &mut rng, || &[]);
+        let _ = respond(&zone, &query, Transport::Tcp, SERVER, &mut rng, || &[], &mut outside);
+        let response = respond(&zone, &query, Transport::Udp(0), SERVER, &mut rng, || &[], &mut outside);
         assert!(response.unwrap_or_default().len() <= query.len(), "{query:?}");
     }
 }

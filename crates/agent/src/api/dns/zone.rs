@@ -4,11 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use domain::base::Name;
+use domain::base::{Name, Rtype};
 
-use super::host::{ADDRESS_LABEL, Host, Names, Port, address_label};
+use super::host::{ADDRESS_LABEL, Host, Names, Port, address_label, instance_addresses};
 use super::index::{Edit, HostId, HostList, Index, PairIndex};
 use crate::model::catalog::{Catalog, RoundTrips, Slot, round_trip};
+use crate::model::instance::current_weight;
 use crate::model::locality::Group;
 use crate::model::node::{Node, is_unchanged};
 use crate::model::outages::withdrawn;
@@ -43,6 +44,8 @@ pub(super) struct Domain {
     pub(super) apex: Name<Vec<u8>>,
     /// `ns.DOMAIN`.
     pub(super) name_server: Name<Vec<u8>>,
+    /// `hostmaster.DOMAIN`, for the SOA record.
+    pub(super) mailbox: Name<Vec<u8>>,
 }
 
 /// The domain `consul`.
@@ -84,16 +87,32 @@ struct Counts {
     unreachable: usize,
 }
 
-/// The version of an IP address.
+/// The IP addresses that a question asks for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Family {
     Ipv4,
     Ipv6,
+    Both,
+}
+
+impl Family {
+    pub(super) fn of_type(rtype: Rtype) -> Self {
+        match rtype {
+            Rtype::A => Self::Ipv4,
+            Rtype::AAAA => Self::Ipv6,
+            _ => Self::Both,
+        }
+    }
+
+    pub(super) fn has(self, ip: IpAddr) -> bool {
+        self == Self::Both || ip.is_ipv4() == (self == Self::Ipv4)
+    }
 }
 
 impl Domain {
     fn new(apex: Name<Vec<u8>>) -> Self {
-        Self { name_server: format!("{NAME_SERVER}.{apex}").parse().unwrap_or_else(|_| apex.clone()), apex }
+        let below = |label: &str| format!("{label}.{apex}").parse().unwrap_or_else(|_| apex.clone());
+        Self { name_server: below(NAME_SERVER), mailbox: below("hostmaster"), apex }
     }
 
     /// The labels before the domain. `None` if the name is outside the domain.
@@ -211,6 +230,7 @@ impl Zone {
             member: self.free_hosts.last().copied().unwrap_or(self.hosts.len() as HostId),
             names,
             ip: Some(node.ip),
+            second_ip: None,
             weight: WEIGHT_DEFAULT,
             is_unreachable: node.outage.is_some(),
             port: Port::of_member(node),
@@ -229,25 +249,28 @@ impl Zone {
             return None;
         }
 
-        let is_warning = service.is_warning() || node.checks().any(|check| check.is_warning);
+        let [ip, second_ip] = instance_addresses(service, node.ip);
         Some(self.add(Host {
             node: node.clone(),
-            names: self.names_of(service, member)?,
-            ip: if service.host().is_some() { None } else { Some(service.address.unwrap_or(node.ip)) },
-            weight: if is_warning { service.warning_weight() } else { service.weight },
+            names: self.names_of(service, ip, member)?,
+            ip,
+            second_ip,
+            weight: current_weight(node, service),
             port: Port::Fixed(service.port()),
             service: Some(service.clone()),
             ..*member
         }))
     }
 
-    /// The names of an instance on this member.
-    fn names_of(&self, service: &Service, member: &Host) -> Option<Names> {
-        if let Some(host) = service.host() {
-            let name = Arc::new(host.parse::<Name<Vec<u8>>>().ok()?);
+    /// The names of an instance on this member. `None` if DNS cannot express its address.
+    fn names_of(&self, service: &Service, ip: Option<IpAddr>, member: &Host) -> Option<Names> {
+        let Some(ip) = ip else {
+            let name = Arc::new(service.host()?.parse::<Name<Vec<u8>>>().ok()?);
             return Some(Names { native: name.clone(), consul: name });
+        };
+        if service.address.is_none() && ip == member.node.ip {
+            return Some(member.names.clone());
         }
-        let Some(ip) = service.address else { return Some(member.names.clone()) };
 
         let mut names = self.names_below(&member.node, &address_label(ip), ADDRESS_LABEL)?;
         if ip == member.node.ip {
@@ -322,22 +345,20 @@ impl Zone {
         self.catalog.locality().group_of(&self.host(id).node) <= group
     }
 
-    /// Keeps the hosts that have an IP address.
-    pub(super) fn retain_with_ip(&self, hosts: &mut Vec<HostId>) {
-        if self.counts.with_host_name > 0 {
-            hosts.retain(|&id| self.host(id).ip.is_some());
-        }
-    }
-
-    /// Keeps the hosts that have an IP address of this family.
+    /// Keeps the hosts that have an IP address of this family, or a host name.
     pub(super) fn retain_family(&self, hosts: &mut Vec<HostId>, family: Family) {
         let Counts { ipv4, ipv6, with_host_name, .. } = self.counts;
-        let (in_family, others) = if family == Family::Ipv4 { (ipv4, ipv6) } else { (ipv6, ipv4) };
+        let (in_family, others) = match family {
+            Family::Ipv4 => (ipv4, ipv6),
+            Family::Ipv6 => (ipv6, ipv4),
+            Family::Both => return,
+        };
 
-        if in_family == 0 {
+        if in_family + with_host_name == 0 {
             hosts.clear();
-        } else if others + with_host_name > 0 {
-            hosts.retain(|&id| self.host(id).ip.is_some_and(|ip| ip.is_ipv4() == (family == Family::Ipv4)));
+        } else if others > 0 {
+            let fits = |host: &Host| host.ip.is_none_or(|ip| family.has(ip)) || host.second_ip.is_some();
+            hosts.retain(|&id| fits(self.host(id)));
         }
     }
 
@@ -435,11 +456,12 @@ impl Counts {
     fn edit(&mut self, edit: Edit, host: &Host) {
         let change = |count: &mut usize| *count = if edit == Edit::Add { *count + 1 } else { *count - 1 };
 
-        change(match host.ip {
-            Some(IpAddr::V4(_)) => &mut self.ipv4,
-            Some(IpAddr::V6(_)) => &mut self.ipv6,
-            None => &mut self.with_host_name,
-        });
+        for ip in host.addresses() {
+            change(if ip.is_ipv4() { &mut self.ipv4 } else { &mut self.ipv6 });
+        }
+        if host.ip.is_none() {
+            change(&mut self.with_host_name);
+        }
         if host.is_unreachable {
             change(&mut self.unreachable);
         }

@@ -8,7 +8,8 @@ use serde_json::json;
 
 use super::Fixture;
 use crate::model::catalog::{self, RoundTrips};
-use crate::model::testing::{catalog_with_outages, locality, outages};
+use crate::model::service::CheckResult;
+use crate::model::testing::{catalog_with_outages, locality, node, outages};
 use crate::model::view::Catalog;
 use crate::templates::{Cluster, SharedState, Snapshot, TemplateError, list_announcements};
 
@@ -174,4 +175,36 @@ async fn local_keeps_the_group_in_use_of_each_service() {
         let error = shop.render(text).await.expect_err(text).to_string();
         assert!(error.contains("local needs a list"), "{error}");
     }
+}
+
+#[tokio::test]
+async fn fields_of_an_instance_with_free_texts_need_no_quotes() {
+    let mut odd = node("a 10.0.0.1 alive | a;b 1 id=x#\n weight=9 | a;b 2 id=url").announcement();
+    let warning = Arc::make_mut(&mut odd.services[0]);
+    warning.checks = [CheckResult { is_warning: true, ..CheckResult::default() }].into();
+    warning.details.get_or_insert_default().warning_weight = Some(2);
+    Arc::make_mut(&mut odd.services[1]).details.get_or_insert_default().host = "http://x/;".into();
+
+    let mut shop = Shop::new();
+    shop.state.announcements = Ok([("a".to_owned(), odd)].into());
+    let each = async |list: &str, fields: &str| {
+        shop.render(&format!("{{% for s in {list} %}}{fields} {{% endfor %}}")).await.expect("it renders")
+    };
+
+    let safe = each("all_services('a;b')", "{{ s.name }} {{ s.id }} {{ s.addr }} {{ s.endpoint }}").await;
+    assert!(safe.starts_with("ab-") && !safe.contains([';', '#', '/', '\n']), "{safe}");
+    assert_eq!(
+        each("all_services('a;b')", "{{ s.raw_name }}={{ s.raw_addr }}").await,
+        "a;b= a;b=http://x/; "
+    );
+    assert_eq!(each("services(services('a;b')[0].name)", "{{ s.ip }} {{ s.weight }}").await, "10.0.0.1 2 ");
+}
+
+#[tokio::test]
+async fn list_of_values_omits_the_empty_keys_of_folders() {
+    let texts = [("app/", ""), ("app/db/", ""), ("app/db/host", ""), ("app/full/", "x")];
+    let mut shop = Shop::new();
+    shop.state.values = Ok(Arc::new(texts.map(|(key, text)| (key.to_owned(), Some(text.into()))).into()));
+
+    assert_eq!(shop.render("{{ kv_list('app/') | join(' ') }}").await.expect("it renders"), "db/host full/");
 }

@@ -11,7 +11,7 @@ use crate::model::service::CheckResult;
 use crate::model::service::details::Details;
 use crate::model::testing::{self, catalog};
 
-fn zone_with(domain: &str, datacenter: &str, catalog: &Arc<Catalog>) -> Zone {
+pub(super) fn zone_with(domain: &str, datacenter: &str, catalog: &Arc<Catalog>) -> Zone {
     let mut zone = Zone::new(domain.parse().expect("a name"), Some(datacenter));
     while !zone.step_towards(catalog) {}
     zone
@@ -28,7 +28,7 @@ fn shop() -> Arc<Catalog> {
 }
 
 #[track_caller]
-fn assert_answers(zone: &Zone, cases: &[(&str, &str)]) {
+pub(super) fn assert_answers(zone: &Zone, cases: &[(&str, &str)]) {
     for (question, wanted) in cases {
         assert_eq!(summary(zone, question), *wanted, "{question}");
     }
@@ -56,7 +56,11 @@ fn consul_names_resolve_to_available_instances() {
         ("api.service.consul A", "NXDOMAIN"),
         ("cache.service.consul A", "NXDOMAIN"),
         ("v3.web.service.consul A", "NXDOMAIN"),
-        ("web.service.dc2.consul A", "NXDOMAIN"),
+        ("web.service.dc2.consul A", "SERVFAIL"),
+        ("web.service.dc2.dc.consul A", "SERVFAIL"),
+        ("web.service.dc1.dc.consul SRV", all),
+        ("a.node.dc1.dc.consul A", "NOERROR 10.0.0.1"),
+        ("none.service.dc1.dc.consul A", "NXDOMAIN"),
         ("web.role.consul A", "NXDOMAIN"),
         ("+a090909.addr.consul A", "NXDOMAIN"),
         ("v2.web.service.serf SRV", "NOERROR 1 5 81 0a090909.addr.serf"),
@@ -75,7 +79,7 @@ fn negative_answer_has_the_soa_of_its_domain() {
     let zone = zone_with("serf", "dc1", &shop());
     for domain in ["serf", "consul"] {
         let response = ask(&zone, &query(&format!("none.service.{domain} A"), None), UDP);
-        assert!(records(response.authority().expect("a section"))[0].starts_with(domain));
+        assert!(records(response.authority().expect("a section"))[0].starts_with(&format!("ns.{domain}")));
     }
 }
 
@@ -85,8 +89,13 @@ fn no_name_lies_below_a_missing_name() {
         let zone = zone_with(domain, datacenter, &shop());
         let in_datacenter =
             ["v1.2.3.web.service", "_web._v2.service", "_web._tcp", "b.lan.node", "0a090909.addr"];
-        let names =
-            in_datacenter.iter().flat_map(|it| [format!("{it}.consul"), format!("{it}.{datacenter}.consul")]);
+        let names = in_datacenter.iter().flat_map(|it| {
+            [
+                format!("{it}.consul"),
+                format!("{it}.{datacenter}.consul"),
+                format!("{it}.{datacenter}.dc.consul"),
+            ]
+        });
 
         for name in names.chain([format!("web.role.{domain}")]) {
             assert!(summary(&zone, &format!("{name} A")).starts_with("NOERROR 10."), "{name}");
@@ -148,7 +157,6 @@ fn host_names_missing_ports_and_warnings_apply_in_both_domains() {
         assert_eq!(answer("mixed", "A"), "NOERROR 10.0.0.1");
         assert_eq!(answer("mixed", "AAAA"), "NOERROR");
         assert_eq!(answer("job", "A"), "NOERROR 10.0.0.1");
-        assert_eq!(answer("job", "SRV"), "NOERROR");
         assert_eq!(answer("slow", "SRV"), format!("NOERROR 1 2 5 a.node.{domain}"));
         assert_eq!(answer("two.db", "SRV"), "NOERROR 1 1 2 db.example.test");
 

@@ -72,7 +72,7 @@ fn sites_are_the_datacenters_of_consul() {
         ("e.node.consul A", "NXDOMAIN"),
         ("service.fra.consul A", "NOERROR"),
         ("fra.consul A", "NOERROR"),
-        ("web.service.lon.consul A", "NXDOMAIN"),
+        ("web.service.lon.consul A", "SERVFAIL"),
         ("web.query.consul A", "NOERROR 10.0.0.1"),
         ("_api._tcp.query.ams.consul SRV", "NOERROR 1 1 3 c.node.fra.consul"),
         ("web.query.nyc.consul AAAA", "NOERROR fd00::4"),
@@ -89,7 +89,7 @@ fn agent_without_a_site_ignores_the_tags() {
         ("web.query.consul A", "NXDOMAIN"),
         ("local.web.service.serf A", "NXDOMAIN"),
         ("api.service.consul SRV", "NOERROR 1 1 3 c.node.dc1.consul, 1 1 3 d.node.dc1.consul"),
-        ("web.service.fra.consul A", "NXDOMAIN"),
+        ("web.service.fra.consul A", "SERVFAIL"),
     ];
     assert_answers(Locality::default(), &[], &cases);
 }
