@@ -1,8 +1,9 @@
 """Text from other members, and from the URL, stays text."""
 
+import json
 from urllib.parse import quote
 
-from harness import TIMEOUT
+from harness import TIMEOUT, write
 
 from .agents import Agent
 
@@ -13,7 +14,7 @@ VIEWS = ["", "services/web", "members", f"members/{quote(HOSTILE)}", "map", f"va
 
 
 def hostile_member(join):
-    """Each text that can have markup has it. The name of a service or a check cannot."""
+    """Each text that can have markup has it. The name of a native service or a check cannot."""
     check = {"run": f"echo '{MARKUP}'; false", "every": "500ms"}
     service = {"name": "web", "port": 80, "tags": [MARKUP], "meta": {"note": MARKUP}, "checks": [check]}
     tags = {HOSTILE: HOSTILE, "failing": HOSTILE, "__proto__": "x"}
@@ -71,6 +72,24 @@ def hostile_text_stays_text(page):
     assert all("TrustedHTML" in entry["message"] for entry in page.driver.get_log("browser"))
 
 
+def free_names_stay_text(page):
+    service = {"name": HOSTILE, "id": f"?#{HOSTILE}", "address": f"http://{HOSTILE}", "tags": ["", ""], "check": {"ttl": "10m"}}
+    write("consul.d/service.json", json.dumps({"service": service}))
+    page.open(Agent("lb-1", consul_config_dir="consul.d"))
+
+    for view, selector, text in [
+        ("", ".service h3", ESCAPED),
+        (f"services/{quote(HOSTILE)}", "td", f"?#{ESCAPED}"),
+        ("members/lb-1", "td", f"http://{ESCAPED}"),
+        ("map?group=service", ".group h3", ESCAPED),
+        ("activity", "li", "lb-1"),
+    ]:
+        page.go(view)
+        page.shows(selector, text)
+        assert_inert(page)
+        assert "\u202e" not in page.script("return document.body.textContent"), view
+
+
 def hostile_url_stays_text(page):
     page.open(Agent("lb-1"))
     text = quote(HOSTILE)
@@ -84,4 +103,4 @@ def hostile_url_stays_text(page):
     page.shows("h1", ESCAPED)
 
 
-TESTS = [hostile_text_stays_text, hostile_url_stays_text]
+TESTS = [hostile_text_stays_text, free_names_stay_text, hostile_url_stays_text]
