@@ -17,6 +17,7 @@ mod keys;
 mod loading;
 mod members;
 mod normalize;
+mod position;
 mod profile;
 mod read;
 #[cfg(test)]

@@ -82,6 +82,11 @@ fn rejected_request_names_its_cause_and_changes_nothing() {
     let with_check = |check: Value| json!({"Name": "web", "Check": check});
     let header = json!({"HTTP": "http://127.0.0.1:1", "Interval": "1s", "Header": {"A": ["b\r\nC: d"]}});
     for (path, body, status, cause) in [
+        ("service/register", json!({"Name": "web", "HealthCheck": {"TTL": "1h"}}), 400, "'HealthCheck'"),
+        ("service/register", json!({"Name": "web", "Namespace": "team"}), 400, "'Namespace'"),
+        ("service/register", json!({"Name": "web", "Ports": [{"Name": "a", "Port": 1}]}), 400, "'Default'"),
+        ("service/register", json!({"Name": "web", "Ports": [{"Port": 1, "Default": true}]}), 400, "unique"),
+        ("service/register", with_check(json!({"TTL": "-1h"})), 400, "'TTL'"),
         ("service/register", json!({"Port": 80}), 400, "'Name'"),
         ("service/register", json!({"Name": "web", "Port": 65536}), 400, "'Port'"),
         ("service/register", json!({"Name": "web", "Address": "0.0.0.0"}), 400, "no client can reach"),

@@ -39,6 +39,8 @@ fn registration_reaches_peers_and_survives_a_restart_as_it_came() {
         "name": "web", "ID": "web-1", "address": "web-1.example", "PORT": 80, "Tags": null, "Unknown": 1,
         "Weights": {"Passing": 3, "Warning": 0}, "EnableTagOverride": true,
         "TaggedAddresses": {"wan": {"Address": "192.0.2.1", "Port": 81}},
+        "Ports": [{"Name": "http", "Port": 80, "Default": true}], "SocketPath": "/run/web.sock",
+        "Locality": {"Region": "eu", "Zone": "a"},
         "Checks": [{"ttl": "1h", "Notes": "a note"}, {"TTL": "1h", "Status": "passing"}],
     });
     put(&api, "service/register", &web);
@@ -50,13 +52,16 @@ fn registration_reaches_peers_and_survives_a_restart_as_it_came() {
         run(&b, "services", "web").1.contains("web-1.example:80  passing").then_some(())
     });
     assert_eq!(get(&peer, "/v1/health/service/web?passing").json(), json!([]));
+    assert_eq!(get(&peer, "/v1/catalog/service/web").json()[0]["ServicePorts"], web["Ports"]);
+    a.wait_log("registration of 'web-1'");
+    assert_eq!(a.log().matches("'Unknown' is ignored").count(), 1);
 
     put(&api, "service/maintenance/web-1?enable=true&reason=upgrade", &Value::Null);
     put(&api, "maintenance?enable=true&reason=kernel", &Value::Null);
     let (service, checks) =
         (get(&api, "/v1/agent/service/web-1").json(), get(&api, "/v1/agent/checks").json());
     assert_eq!(service["Address"], "web-1.example");
-    for key in ["Weights", "TaggedAddresses", "EnableTagOverride"] {
+    for key in ["Weights", "TaggedAddresses", "EnableTagOverride", "Ports", "SocketPath", "Locality"] {
         assert_eq!(service[key], web[key]);
     }
     assert_eq!(checks["service:web-1:1"]["Output"], "slow");
@@ -176,12 +181,13 @@ fn service_files_load_and_an_invalid_one_fails_a_reload_with_its_line() {
     let web =
         json!({"server": true, "service": {"name": "web", "enable_tag_override": true, "check": check}});
     agent.write("consul.d/web.json", &web.to_string());
-    agent.write("consul.d/old.hcl", "");
-    agent.start(&[&format!("-consul-config-dir={}", agent.path("consul.d").display())]);
+    fs::create_dir(agent.path("serf.d")).expect("created");
+    agent.write("serf.d/old.hcl", r#"service { name = "old" }"#);
+    agent.start(&["-config-dir=serf.d", &format!("-consul-config-dir={}", agent.path("consul.d").display())]);
 
     let api = address(&agent, "Consul");
     agent.wait_log("'server' is ignored");
-    agent.wait_log("old.hcl");
+    agent.wait_log("the service 'old' is missing");
     until("exit status 1 warns", || (statuses(&api) == ["service:web=warning"]).then_some(()));
     assert_eq!(get(&api, "/v1/agent/service/web").json()["EnableTagOverride"], true);
 

@@ -253,7 +253,7 @@ pub static GROUPS: &[Group] = &[
                 server. HOST defaults to 127.0.0.1, PORT to 8500, so ':' is Consul's usual address. Default: \
                 off."),
         agent("consul_config_dir", Type::Text,
-            "directory with Consul's JSON files, whose `service` and `services` become services of this node")
+            "directory with Consul's HCL and JSON files, whose services and checks become those of this node")
             .verbatim().reloads()
             .flag("consul-config-dir", "PATH", "Read services from Consul's JSON files in this directory."),
         agent("consul_datacenter", Type::Text, "name of the datacenter in Consul's API and DNS names; `site` replaces the default")

@@ -20,6 +20,7 @@ mod path;
 mod query;
 mod refusals;
 mod register;
+mod remarks;
 mod request;
 mod revision;
 mod rights;
@@ -61,6 +62,7 @@ struct Api {
     open_queries: Semaphore,
     /// The number of these permits.
     queries_max: usize,
+    remarks: remarks::RemarkLog,
 }
 
 /// The results of blocking reads, by their source.
@@ -108,6 +110,7 @@ pub(crate) fn start(
         results: AllResults { catalog: Results::new(floor.clone()), values: Results::new(floor) },
         open_queries: Semaphore::new(queries_max),
         queries_max,
+        remarks: remarks::RemarkLog::default(),
     };
     let readable = "members, services and shared values";
     HttpServer::start_with(core, bound, token, routes::router(Arc::new(api)), limit, readable)

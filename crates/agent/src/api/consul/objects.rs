@@ -15,6 +15,7 @@ use crate::config::consul::check::default_check_id;
 use crate::config::consul::status::ConsulStatus;
 use crate::model::node::Node;
 use crate::model::selection::Errors;
+use crate::model::service::details::{NamedPort, ServiceLocality};
 use crate::model::service::{CheckResult, Service};
 use crate::model::text_map::TextMap;
 
@@ -127,6 +128,12 @@ pub(super) struct ServiceObject<'a> {
     tagged_addresses: BTreeMap<&'a str, AddressObject<'a>>,
     meta: &'a TextMap,
     port: u16,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    ports: &'a [NamedPort],
+    #[serde(skip_serializing_if = "str::is_empty")]
+    socket_path: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<&'a ServiceLocality>,
     weights: Weights,
     enable_tag_override: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -203,6 +210,9 @@ impl<'a> ServiceObject<'a> {
             tagged_addresses: addresses.collect(),
             meta: &service.meta,
             port: service.port,
+            ports: &details.ports,
+            socket_path: &details.socket_path,
+            locality: details.locality.as_deref(),
             weights: Weights { passing: service.weight, warning: service.warning_weight() },
             enable_tag_override: details.enable_tag_override,
             content_hash: None,
@@ -229,6 +239,12 @@ pub(super) struct FlatEntry<'a> {
     service_weights: Weights,
     service_meta: &'a TextMap,
     service_port: u16,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    service_ports: &'a [NamedPort],
+    #[serde(skip_serializing_if = "str::is_empty")]
+    service_socket_path: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service_locality: Option<&'a ServiceLocality>,
     service_enable_tag_override: bool,
     service_proxy: NoProxy,
     service_connect: Empty,
@@ -251,6 +267,9 @@ impl<'a> FlatEntry<'a> {
             service_weights: service.weights,
             service_meta: service.meta,
             service_port: service.port,
+            service_ports: service.ports,
+            service_socket_path: service.socket_path,
+            service_locality: service.locality,
             service_enable_tag_override: service.enable_tag_override,
             service_proxy: NoProxy::default(),
             service_connect: Empty {},

@@ -7,7 +7,8 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::routing::{MethodRouter, get, put};
 use bytes::Bytes;
-use serde_json::Value;
+use serde::Deserialize;
+use serde_json::{Deserializer, Value};
 use serfdom::Tags;
 
 use super::error::{ApiError, ApiResult, bad_request, forbidden, not_found, server_error};
@@ -96,11 +97,13 @@ fn local_node(cx: &Context) -> ApiResult<Node> {
 async fn register_service(cx: Context, body: Bytes) -> ApiResult<()> {
     // As in Consul, an unknown word counts as false.
     let replaces = cx.flag("replace-existing-checks").unwrap_or_default();
-    let service = json::service(parse(&body)?, &mut Vec::new()).map_err(rejection)?;
+    let mut remarks = Vec::new();
+    let service = json::service(parse(&body)?, &mut remarks).map_err(rejection)?;
     for check in &service.checks {
         cx.access().require_check_id(&service.id, &check.id).map_err(forbidden)?;
     }
     cx.access().require_registration(&service.id, &service.name).map_err(forbidden)?;
+    cx.api.remarks.log(&service.id, &remarks);
 
     let with_earlier_checks = move |services: &Services| {
         let mut service = service.clone();
@@ -140,10 +143,12 @@ fn definition(service: ConsulService) -> Result<Definition, RegistryError> {
 // Checks
 
 async fn register_check(cx: Context, body: Bytes) -> ApiResult<()> {
-    let (service, check) = json::check_of_service(parse(&body)?).map_err(rejection)?;
+    let mut remarks = Vec::new();
+    let (service, check) = json::check_of_service(parse(&body)?, &mut remarks).map_err(rejection)?;
     let service = service.ok_or_else(|| rejection(json::Unsupported::NodeCheck.into()))?;
     cx.access().require_check_id(&service, &check.id).map_err(forbidden)?;
     cx.access().require_service_change(ServiceAction::Register, &service).map_err(registry_error)?;
+    cx.api.remarks.log(&check.id, &remarks);
 
     let with_check = move |services: &Services| {
         let mut service = registered(services, &service)?.clone();
@@ -220,8 +225,10 @@ fn is_enabled(cx: &Context) -> ApiResult<bool> {
 
 // Bodies and errors
 
+/// As in Consul, bytes after the first value are ignored.
 fn parse(body: &[u8]) -> ApiResult<Value> {
-    serde_json::from_str(&serfdom::text::decode(body).text).map_err(|error| {
+    let text = serfdom::text::decode(body).text;
+    Value::deserialize(&mut Deserializer::from_str(&text)).map_err(|error| {
         bad_request(format!("the body is not valid JSON: {}", printable(&error.to_string())))
     })
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::check::ConsulCheck;
 use crate::model::service::Service;
-use crate::model::service::details::{Details, TaggedAddress};
+use crate::model::service::details::{Details, NamedPort, ServiceLocality, TaggedAddress};
 
 /// A service as written, with the defaults of its ID and weights.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -28,6 +28,13 @@ pub(crate) struct ConsulService {
     pub(crate) meta: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) tagged_addresses: BTreeMap<String, TaggedAddress>,
+    /// The default among them is also the port of the service.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) ports: Vec<NamedPort>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) socket_path: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) locality: Option<Box<ServiceLocality>>,
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) enable_tag_override: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -45,6 +52,9 @@ impl ConsulService {
             host: if address.is_some() { String::new() } else { self.address.clone() },
             warning_weight: Some(self.warning_weight),
             tagged_addresses: self.tagged_addresses.clone(),
+            ports: self.ports.clone(),
+            socket_path: self.socket_path.clone(),
+            locality: self.locality.clone(),
             enable_tag_override: self.enable_tag_override,
             drain_reason: String::new(),
         };

@@ -1,20 +1,23 @@
-//! Reads the services in the files of `consul_config_dir`.
+//! Reads the services and checks in the files of `consul_config_dir`.
 
-use std::path::Path;
-use std::sync::Arc;
+#[cfg(test)]
+mod tests;
 
-use serde_json::Deserializer;
-use serde_json::value::RawValue;
-use serfdom::text::json::cause;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::{fs, io, mem, slice};
 
-use super::check::ConsulCheck;
+use serde_json::Value;
+
+use super::check::{ConsulCheck, validate};
 use super::definition::ConsulService;
-use super::json;
+use super::document::{Document, Malformed, has_suffix};
+use super::json::{self, Rejection, Remark, Unsupported};
+use super::unused::{Defined, files_below};
+use crate::checks::service::Origin;
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Kind, Location};
-use crate::config::members;
-use crate::config::read::directory::{files_in, is_json};
-use crate::config::read::file::{Cursor, location_of, without_position};
 use crate::support::files::{self, FileError};
 use crate::support::text::logged_name;
 
@@ -27,117 +30,216 @@ pub(in crate::config) struct Definitions {
     pub(in crate::config) node_checks: Vec<(Location, ConsulCheck)>,
 }
 
+/// As in Consul, the last definition of an ID holds, and checks outside a service follow all services.
 pub(in crate::config) fn read(collector: &mut Collector, directory: &Path) -> Definitions {
-    let listed = files_in(directory).map_err(FileError::of("readdir", directory));
+    let listed = entries(directory).map_err(FileError::of("readdir", directory));
     let remedy = "set 'consul_config_dir' to a directory with Consul's service files";
     let Some(paths) = collector.ok_or_report(Kind::Value, KEY, listed, remedy) else {
         return Definitions::default();
     };
 
-    let mut found = Definitions::default();
-    for path in paths {
-        let extension = path.extension().unwrap_or_default();
-        if is_json(&path) {
-            read_file(collector, &path, &mut found);
-        } else if extension.eq_ignore_ascii_case("hcl") || extension.eq_ignore_ascii_case("json") {
-            let text = "the file is skipped, because its name does not end in .json";
-            let remedy = "if it has services, save them as JSON under such a name";
-            collector.report_source(Kind::Warning, &Location::File(path.into()), text, remedy);
+    let (used, unused): (Vec<_>, Vec<_>) = paths.iter().partition(|path| is_read(path));
+    let documents: Vec<_> = used.into_iter().filter_map(|path| read_file(collector, path)).collect();
+
+    let mut reader =
+        Reader { collector, defined: Defined::default(), services: Vec::new(), checks: Vec::new() };
+    let mut checks = Vec::new();
+    for document in documents {
+        for (location, value) in document.services {
+            reader.read_service(location, value);
         }
+        checks.extend(document.checks);
     }
-    found
+    for (location, value) in checks {
+        reader.read_check(location, value);
+    }
+
+    for path in unused {
+        reader.warn_of_unused(path);
+    }
+    reader.finish()
 }
 
-fn read_file(collector: &mut Collector, path: &Path, found: &mut Definitions) {
+/// Whether the agent reads this entry of the directory.
+fn is_read(path: &Path) -> bool {
+    (has_suffix(path, ".json") || has_suffix(path, ".hcl")) && !path.is_dir()
+}
+
+fn entries(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
+}
+
+fn read_file(collector: &mut Collector, path: &Path) -> Option<Document> {
     let whole = Location::File(path.into());
-    let file = match files::read_text(path) {
-        Ok(file) => file,
-        Err(error) => return collector.report_source(Kind::Read, &whole, error, ""),
-    };
+    let file = files::read_text(path)
+        .inspect_err(|error| collector.report_source(Kind::Read, &whole, error, ""))
+        .ok()?;
     if let Some(warning) = file.warning() {
-        collector.report_source(Kind::Warning, &whole, warning, "");
+        warn(collector, &whole, warning);
     }
 
-    let text = file.text.as_str();
-    let mut input = Deserializer::from_str(text);
-    let members = match members::read(&mut input).and_then(|members| input.end().map(|()| members)) {
-        Ok(members) => members,
-        Err(error) => {
-            let remedy = cause(text, &error).unwrap_or_default();
-            let location = location_of(&error, path);
-            return collector.report_source(Kind::Decode, &location, without_position(&error), remedy);
+    match Document::parse(path, &file.text) {
+        Ok(document) => {
+            for (location, text) in &document.warnings {
+                warn(collector, location, text);
+            }
+            Some(document)
         }
-    };
-
-    let mut reader = Reader { collector, path: path.into(), text, cursor: Cursor::START, found };
-    for member in members {
-        reader.read_member(member.key, member.value);
+        Err(Malformed { location, text, remedy }) => {
+            collector.report_source(Kind::Decode, &location, text, &remedy);
+            None
+        }
     }
 }
 
-/// A file with valid JSON that is being read.
 struct Reader<'a> {
     collector: &'a mut Collector,
-    path: Arc<Path>,
-    text: &'a str,
-    cursor: Cursor,
-    found: &'a mut Definitions,
+    /// It includes the services that are left out.
+    defined: Defined,
+    /// Their checks are in `checks`.
+    services: Vec<(Location, ConsulService)>,
+    checks: Vec<(Location, OwnedCheck)>,
+}
+
+struct OwnedCheck {
+    /// `None` for a check of the node.
+    service: Option<String>,
+    check: ConsulCheck,
 }
 
 impl Reader<'_> {
-    fn read_member(&mut self, key: &RawValue, value: &RawValue) {
-        let location = self.cursor.locate(&self.path, self.text, key);
-        let key: String = serde_json::from_str(key.get()).unwrap_or_default();
+    fn read_service(&mut self, location: Location, value: Value) {
+        let id = json::id_of(&value).unwrap_or_default();
+        let shown = logged_name(id.as_bytes());
+        self.defined.services.insert(id.clone());
 
-        let items: Vec<&RawValue> = match serde_json::from_str::<Option<_>>(value.get()) {
-            Ok(list) => list.unwrap_or_default(),
-            Err(_) => vec![value],
-        };
-        match key.to_ascii_lowercase().as_str() {
-            "service" | "services" => items.into_iter().for_each(|item| self.read_service(item)),
-            "check" | "checks" => items.into_iter().for_each(|item| self.read_check(item)),
-            _ => {
-                let key = logged_name(key.as_bytes());
+        let mut remarks = Vec::new();
+        let mut service = match json::service_in_file(value, &mut remarks) {
+            Ok(service) => service,
+            Err(Rejection::Unsupported(Unsupported::Mesh)) => {
                 let text = format!(
-                    "'{key}' is ignored: the agent reads only 'service' and 'services' from this file"
+                    "the service '{shown}' is missing: it needs a service mesh, and Serfdom has none"
                 );
-                self.collector.report_source(Kind::Warning, &location, text, "");
+                return warn(self.collector, &location, text);
+            }
+            Err(problem) => return self.reject(&location, "service", problem),
+        };
+
+        for remark in remarks {
+            warn(self.collector, &location, format!("service '{shown}': {remark}"));
+            if let Remark::Sidecar(sidecar) = remark {
+                self.defined.services.insert(sidecar);
+            }
+        }
+        for check in mem::take(&mut service.checks) {
+            self.add_check(location.clone(), Some(service.id.clone()), check);
+        }
+        self.services.push((location, service));
+    }
+
+    fn read_check(&mut self, location: Location, value: Value) {
+        let mut remarks = Vec::new();
+        let (service, check) = match json::check_in_file(value, &mut remarks) {
+            Ok(read) => read,
+            Err(problem) => return self.reject(&location, "check", problem),
+        };
+        for remark in remarks {
+            warn(
+                self.collector,
+                &location,
+                format!("check '{}': {remark}", logged_name(check.id.as_bytes())),
+            );
+        }
+
+        if let Some(id) = service.as_ref().filter(|id| !self.defined.services.contains(*id)) {
+            let id = logged_name(id.as_bytes());
+            let problem = format!("no service in '{KEY}' has the ID '{id}'; correct 'service_id'");
+            return self.reject(&location, "check", problem);
+        }
+        // After it has joined its service, an error would have the place of the service.
+        if let Err(problem) = validate(slice::from_ref(&check), Origin::Configuration) {
+            return self.reject(&location, "check", problem);
+        }
+        self.add_check(location, service, check);
+    }
+
+    fn add_check(&mut self, location: Location, service: Option<String>, check: ConsulCheck) {
+        self.defined.checks.insert(check.id.clone());
+        self.checks.push((location, OwnedCheck { service, check }));
+    }
+
+    fn warn_of_unused(&mut self, entry: &Path) {
+        let (reason, remedy) = if entry.is_dir() {
+            ("it is in a subdirectory", "move it into 'consul_config_dir' itself")
+        } else {
+            ("its name does not end in .hcl or .json", "save it as HCL or JSON under such a name")
+        };
+
+        for path in files_below(entry) {
+            if let Some(missing) = self.defined.possibly_missing(&path) {
+                let text = format!("{missing}: the file is skipped, because {reason}");
+                self.collector.report_source(Kind::Warning, &Location::File(path.into()), text, remedy);
             }
         }
     }
 
-    fn read_check(&mut self, raw: &RawValue) {
-        let location = self.cursor.locate(&self.path, self.text, raw);
-        let problem = match json::check_of_service(serde_json::from_str(raw.get()).unwrap_or_default()) {
-            Ok((None, check)) => return self.found.node_checks.push((location, check)),
-            Ok(_) => "move it into its service".to_owned(),
-            Err(problem) => problem.to_string(),
-        };
-        self.collector.report_source(Kind::Decode, &location, format!("Invalid check: {problem}"), "");
+    fn reject(&mut self, location: &Location, kind: &str, problem: impl Display) {
+        self.collector.report_source(Kind::Decode, location, format!("Invalid {kind}: {problem}"), "");
     }
 
-    fn read_service(&mut self, raw: &RawValue) {
-        let location = self.cursor.locate(&self.path, self.text, raw);
+    /// Gives each check to its owner.
+    fn finish(self) -> Definitions {
+        let mut services = last_of_each_id(self.collector, "service", self.services, |it| &it.id);
+        let checks = last_of_each_id(self.collector, "check", self.checks, |it| &it.check.id);
 
-        let mut ignored = Vec::new();
-        let value = serde_json::from_str(raw.get()).map_err(|error| without_position(&error));
-        let service =
-            match value.and_then(|value| json::service(value, &mut ignored).map_err(|it| it.to_string())) {
-                Ok(service) => service,
-                Err(problem) => {
-                    return self.collector.report_source(
-                        Kind::Decode,
-                        &location,
-                        format!("Invalid service: {problem}"),
-                        "",
-                    );
-                }
+        let mut lists: BTreeMap<_, _> =
+            services.iter_mut().map(|(_, it)| (it.id.as_str(), &mut it.checks)).collect();
+        let mut node_checks = Vec::new();
+        for (location, OwnedCheck { service, check }) in checks {
+            let Some(service) = service else {
+                node_checks.push((location, check));
+                continue;
             };
 
-        let describe = |key: String| format!("'{}' in this service is ignored", logged_name(key.as_bytes()));
-        for text in ignored.into_iter().map(describe).chain(members::duplicate_warning(raw.get())) {
-            self.collector.report_source(Kind::Warning, &location, text, "");
+            if let Some(list) = lists.get_mut(service.as_str()) {
+                list.push(check);
+            } else {
+                let [check, service] = [check.id, service].map(|id| logged_name(id.as_bytes()));
+                warn(
+                    self.collector,
+                    &location,
+                    format!("the check '{check}' is missing, as is its service '{service}'"),
+                );
+            }
         }
-        self.found.services.push((location, service));
+        Definitions { services, node_checks }
     }
+}
+
+fn last_of_each_id<T>(
+    collector: &mut Collector,
+    kind: &str,
+    written: Vec<(Location, T)>,
+    id_of: fn(&T) -> &str,
+) -> Vec<(Location, T)> {
+    let mut places = BTreeMap::new();
+    let mut kept = Vec::new();
+    for (location, definition) in written.into_iter().rev() {
+        let id = id_of(&definition);
+        if let Some(later) = places.get(id) {
+            let text =
+                format!("the {kind} '{}' is replaced by the one at {later}", logged_name(id.as_bytes()));
+            collector.report_source(Kind::Warning, &location, text, "to keep both, set another 'id'");
+        } else {
+            places.insert(id.to_owned(), location.clone());
+            kept.push((location, definition));
+        }
+    }
+
+    kept.reverse();
+    kept
+}
+
+fn warn(collector: &mut Collector, location: &Location, text: impl Display) {
+    collector.report_source(Kind::Warning, location, text, "");
 }

@@ -6,10 +6,18 @@
 //! | `check` | a check as written, its validation, and its rules |
 //! | `status` | the words for the status of a check |
 //! | `json` | reads a definition from JSON |
+//! | `hcl` | reads HCL as JSON values |
+//! | `document` | the definitions in one file, with their places |
+//! | `unused` | what is missing because a file is not read |
 //! | `directory` | reads the files of `consul_config_dir` |
 
 pub(crate) mod check;
 pub(crate) mod definition;
 pub(super) mod directory;
+mod document;
+mod hcl;
+#[cfg(test)]
+mod hcl_tests;
 pub(crate) mod json;
 pub(crate) mod status;
+pub(super) mod unused;

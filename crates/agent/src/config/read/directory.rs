@@ -8,17 +8,16 @@ use serde_json::Value;
 
 use super::file;
 use crate::config::collector::Collector;
+use crate::config::consul::unused::{Defined, small_text};
 use crate::config::diagnostic::{Kind, Location};
 use crate::config::keys;
 use crate::config::normalize::texts;
-use crate::support::files::{self, FileError};
+use crate::support::files::{FileError, directory_of};
 
 /// Extensions that are made for settings.
 const FORMATS: [&str; 8] = ["json", "jsonc", "json5", "jsn", "yaml", "yml", "toml", "hcl"];
 /// Extensions for which the content decides. Those of scripts, templates and backups are in neither list.
 const GENERAL: [&str; 9] = ["", "txt", "rtf", "js", "conf", "config", "cfg", "ini", "env"];
-/// Maximum size of a skipped file that is searched for settings, in bytes. Larger ones are logs or data.
-const SEARCHED_MAX: u64 = 1 << 20;
 
 /// Reads the files of a directory that end in `.json`, and adds the others to `skipped`.
 pub(super) fn read(collector: &mut Collector, directory: &Path, skipped: &mut SkippedFiles) {
@@ -46,7 +45,7 @@ pub(super) fn read(collector: &mut Collector, directory: &Path, skipped: &mut Sk
 
 /// The files of a directory, sorted by the bytes of their names. Sub-directories are left out. Links to
 /// directories are not, so reading them fails.
-pub(in crate::config) fn files_in(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
+fn files_in(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
     let mut paths = BTreeSet::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
@@ -57,7 +56,7 @@ pub(in crate::config) fn files_in(directory: &Path) -> io::Result<BTreeSet<PathB
     Ok(paths)
 }
 
-pub(in crate::config) fn is_json(path: &Path) -> bool {
+fn is_json(path: &Path) -> bool {
     path.as_os_str().as_encoded_bytes().ends_with(b".json")
 }
 
@@ -75,8 +74,20 @@ impl SkippedFiles {
         let given = given.iter().map(PathBuf::as_path);
         let used: BTreeSet<_> = named.chain(given).filter_map(Path::file_name).collect();
 
+        let consul_dir = fs::canonicalize(collector.values().get::<String>("consul_config_dir")).ok();
+
         for path in self.paths {
-            if !used.contains(path.file_name().unwrap_or_default()) && has_settings(&path) {
+            let is_in_consul_dir =
+                consul_dir.is_some() && fs::canonicalize(directory_of(&path)).ok() == consul_dir;
+            if is_in_consul_dir || used.contains(path.file_name().unwrap_or_default()) {
+                continue;
+            }
+
+            if let Some(missing) = Defined::default().missing(&path) {
+                let text = format!("{missing}: the file is skipped, because its name does not end in .json");
+                let remedy = "if it is one of Consul's files, move it into 'consul_config_dir'";
+                collector.report_source(Kind::Warning, &Location::File(path.into()), text, remedy);
+            } else if has_settings(&path) {
                 let text = "the file is skipped, because its name does not end in .json";
                 let remedy = "if it has settings for the agent, save them as JSON under such a name";
                 collector.report_source(Kind::Warning, &Location::File(path.into()), text, remedy);
@@ -92,12 +103,8 @@ fn has_settings(path: &Path) -> bool {
         return true;
     }
 
-    // A pipe would block the agent.
-    let is_small = path.metadata().is_ok_and(|file| file.is_file() && file.len() <= SEARCHED_MAX);
-    if !is_small || !GENERAL.contains(&extension) {
-        return false;
-    }
-    files::read_text(path).is_ok_and(|file| !file.text.starts_with("#!") && sets_a_key(&file.text))
+    GENERAL.contains(&extension)
+        && small_text(path).is_some_and(|text| !text.starts_with("#!") && sets_a_key(&text))
 }
 
 /// Whether a text has a key of the agent before a colon or an equals sign.

@@ -16,6 +16,7 @@ use crate::config::diagnostic::{Kind, Location};
 use crate::config::keys;
 use crate::config::members::{self, Member};
 use crate::config::normalize::normalize;
+use crate::config::position::{Cursor, location_of, without_position};
 use crate::config::validate::accepts;
 use crate::support::files;
 use crate::support::text::{logged_name, nearest};
@@ -69,54 +70,6 @@ fn decode(collector: &mut Collector, path: &Path, content: &[u8]) {
     }
 }
 
-pub(in crate::config) fn location_of(error: &serde_json::Error, path: &Path) -> Location {
-    Location::Position(path.into(), error.line(), error.column().max(1))
-}
-
-/// The message of an error without its position, which refers to a part of the file.
-pub(in crate::config) fn without_position(error: &serde_json::Error) -> String {
-    let position = format!(" at line {} column {}", error.line(), error.column());
-    error.to_string().trim_end_matches(&position).to_owned()
-}
-
-/// A place in a text.
-#[derive(Clone, Copy)]
-pub(in crate::config) struct Cursor {
-    /// In bytes, from 0.
-    offset: usize,
-    line: usize,
-    /// In characters, from 1.
-    column: usize,
-}
-
-impl Cursor {
-    pub(in crate::config) const START: Self = Self { offset: 0, line: 1, column: 1 };
-
-    /// Moves to a part of the text of a file, and returns its place.
-    pub(in crate::config) fn locate(&mut self, path: &Arc<Path>, text: &str, part: &RawValue) -> Location {
-        // Raw values borrow from the text, so the difference of the addresses is the offset.
-        let offset = part.get().as_ptr().addr().saturating_sub(text.as_ptr().addr());
-        self.move_to(text, offset);
-        Location::Position(path.clone(), self.line, self.column)
-    }
-
-    fn move_to(&mut self, text: &str, offset: usize) {
-        if offset < self.offset {
-            *self = Self::START;
-        }
-
-        for character in text.get(self.offset..offset).unwrap_or_default().chars() {
-            if character == '\n' {
-                self.line += 1;
-                self.column = 1;
-            } else {
-                self.column += 1;
-            }
-        }
-        self.offset = offset;
-    }
-}
-
 /// A file that is being decoded.
 struct Decoder<'a> {
     collector: &'a mut Collector,
@@ -157,7 +110,10 @@ impl Decoder<'_> {
 
             let shown = logged_name(format!("{written}{key}").as_bytes());
             let Some(&name) = known.iter().find(|name| name.eq_ignore_ascii_case(key)) else {
-                let hint = nearest_key(key, parent).map(|key| format!("; did you mean '{key}'?"));
+                let mut hint = nearest_key(key, parent).map(|key| format!("; did you mean '{key}'?"));
+                if parent.is_empty() && matches!(key.as_str(), "service" | "check") {
+                    hint.get_or_insert_default().push_str(" Consul's files belong in 'consul_config_dir'");
+                }
                 self.reject(
                     member.key,
                     "",

@@ -1,8 +1,8 @@
 //! Reads files, then variables, then flags. Later values override earlier ones.
 
-pub(super) mod directory;
+mod directory;
 mod environment;
-pub(super) mod file;
+mod file;
 
 use serde_json::Value;
 

@@ -15,6 +15,9 @@ pub(super) static NONE: Details = Details {
     host: String::new(),
     warning_weight: None,
     tagged_addresses: BTreeMap::new(),
+    ports: Vec::new(),
+    socket_path: String::new(),
+    locality: None,
     enable_tag_override: false,
     drain_reason: String::new(),
 };
@@ -32,6 +35,13 @@ pub(crate) struct Details {
     /// Further addresses, by a name such as `wan`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) tagged_addresses: BTreeMap<String, TaggedAddress>,
+    /// The default among them is also the port of the service.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) ports: Vec<NamedPort>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) socket_path: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) locality: Option<Box<ServiceLocality>>,
     /// It has no effect, because only its own agent can change a service.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) enable_tag_override: bool,
@@ -45,6 +55,23 @@ pub(crate) struct Details {
 pub(crate) struct TaggedAddress {
     pub(crate) address: String,
     pub(crate) port: u16,
+}
+
+/// One of several ports of a service, with the keys of Consul's API.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct NamedPort {
+    pub(crate) name: String,
+    pub(crate) port: u16,
+    pub(crate) default: bool,
+}
+
+/// Where a service runs, with the keys of Consul's API. It selects no instances: the site and zone of the node do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct ServiceLocality {
+    pub(crate) region: String,
+    pub(crate) zone: String,
 }
 
 /// The rare fields of a check. The name of a check that has them is its ID in Consul's API.

@@ -2,7 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use super::{Object, Rejection, Unsupported, or_default};
+use super::object::{Object, or_default};
+use super::rejection::{Rejection, Unsupported};
 use crate::config::consul::check::ConsulCheck;
 
 const SWITCH: &str = "true or false";
@@ -20,8 +21,8 @@ pub(super) fn read(object: &mut Object) -> Result<ConsulCheck, Rejection> {
     object.take("Shell");
 
     let (id, check_id) = (object.text("ID")?, object.text("CheckID")?);
-    let mut args: Vec<String> = object.read("Args", "a list of texts")?;
-    args.extend(object.read::<Vec<String>>("ScriptArgs", "a list of texts")?);
+    let mut args = object.texts("Args")?;
+    args.extend(object.texts("ScriptArgs")?);
 
     let h2ping = object.text("H2PING")?;
     let h2ping_use_tls = object.read::<Option<bool>>("H2PingUseTLS", SWITCH)?.unwrap_or(!h2ping.is_empty());
@@ -33,7 +34,7 @@ pub(super) fn read(object: &mut Object) -> Result<ConsulCheck, Rejection> {
         status: object.status()?.unwrap_or_default(),
         http: object.text("HTTP")?,
         method: object.text("Method")?,
-        header: object.read("Header", "an object whose values are lists of texts")?,
+        header: object.list_map("Header")?,
         body: object.text("Body")?,
         disable_redirects: object.read("DisableRedirects", SWITCH)?,
         tls_server_name: object.text("TLSServerName")?,

@@ -1,0 +1,49 @@
+//! Converts a definition in a file to the form of a request.
+//!
+//! In a file, a list of objects stands for one object, because HCL's blocks are such lists. Numbers lose their fractions.
+
+use serde_json::{Map, Value};
+
+pub(super) fn service(value: Value) -> Value {
+    let Value::Object(written) = value else { return value };
+
+    let mut service = Map::new();
+    let (mut checks, mut last_checks) = (Vec::new(), Vec::new());
+    for (key, value) in written {
+        if key.eq_ignore_ascii_case("checks") {
+            checks.extend(elements(value));
+        } else if key.eq_ignore_ascii_case("check") {
+            last_checks.extend(elements(value));
+        } else if key.eq_ignore_ascii_case("ports") {
+            service.insert(key, elements(value).into());
+        } else {
+            service.insert(key, plain(value));
+        }
+    }
+
+    // The order decides the default IDs. A request has the opposite one.
+    checks.append(&mut last_checks);
+    service.insert("checks".to_owned(), checks.into());
+    Value::Object(service)
+}
+
+/// Converts a value that has no true list of objects.
+pub(super) fn plain(value: Value) -> Value {
+    match value {
+        Value::Array(items) if items.is_empty() => Value::Null,
+        Value::Array(mut items) if items.iter().all(Value::is_object) => {
+            plain(items.iter_mut().filter_map(Value::as_object_mut).flat_map(std::mem::take).collect())
+        }
+        Value::Object(members) => members.into_iter().map(|(key, value)| (key, plain(value))).collect(),
+        Value::Number(number) if number.is_f64() => number.as_f64().map(|number| number as i64).into(),
+        other => other,
+    }
+}
+
+fn elements(value: Value) -> Vec<Value> {
+    match value {
+        Value::Null => Vec::new(),
+        Value::Array(items) => items.into_iter().map(plain).collect(),
+        single => vec![plain(single)],
+    }
+}
