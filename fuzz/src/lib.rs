@@ -7,6 +7,7 @@
 
 mod containers;
 mod filter;
+mod hcl;
 mod mdns;
 mod model;
 mod node;
@@ -32,6 +33,7 @@ mod wire;
 
 pub use containers::labels;
 pub use filter::filter;
+pub use hcl::hcl;
 pub use mdns::mdns;
 pub use node::node;
 pub use state_file::state_file;
@@ -41,10 +43,11 @@ pub use trust::{records, trust};
 pub type Target = fn(&[u8]);
 
 /// Name and function of each target.
-pub const TARGETS: [(&str, Target); 15] = [
+pub const TARGETS: [(&str, Target); 16] = [
     ("codec", codec),
     ("compressed", compressed),
     ("filter", filter),
+    ("hcl", hcl),
     ("labels", labels),
     ("mdns", mdns),
     ("node", node),
@@ -131,5 +134,5 @@ mod tests {
         };
     }
 
-    targets!(codec compressed filter labels mdns node packet queries records rpc sealed snapshot state_file stream trust);
+    targets!(codec compressed filter hcl labels mdns node packet queries records rpc sealed snapshot state_file stream trust);
 }

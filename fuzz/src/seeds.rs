@@ -58,6 +58,7 @@ pub fn of(target: &str) -> Seeds {
         "node" => crate::node::seeds(),
         "records" => crate::trust::record_seeds(),
         "trust" => crate::trust::trust_seeds(),
+        "hcl" => crate::hcl::seeds(),
         "mdns" => crate::mdns::seeds(),
         other => panic!("no target is called {other}"),
     }
