@@ -104,14 +104,6 @@ def mistakes_of_the_client(request: str, consul: Record, ours: Record) -> None:
 
 
 @difference
-def checks_of_the_node(request: str, consul: Record, ours: Record) -> None:
-    """A check without `ServiceID` gets 501. It affects all services of the node, so it belongs in the agent's configuration."""
-    if "of-node" in request:
-        assert ours["status"] == 501 and ours["body"], ours
-        replace(consul, ours)
-
-
-@difference
 def refusals(request: str, consul: Record, ours: Record) -> None:
     """What needs a quorum gets 501. An approximation would give wrong results."""
     if re.search(r"^PUT (session|txn)|^(PUT|DELETE) .*[?&](cas|acquire|release)=", request):
@@ -303,7 +295,6 @@ def refused(s: Script) -> None:
     for query in "cas=0", "acquire=00000000-0000-0000-0000-000000000000", "release=00000000-0000-0000-0000-000000000000":
         s.put(f"kv/lock?{query}", "mine")
     s.send("DELETE", "kv/lock?cas=1")
-    s.put("agent/check/register", {"Name": "of-node", "TTL": "10m"})
 
 
 def failed_member(s: Script) -> None:

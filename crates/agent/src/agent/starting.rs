@@ -41,6 +41,7 @@ use crate::seeds::JoinList;
 use crate::support::hints::advertise_warning;
 use crate::support::logging::Log;
 use crate::support::platform::open_files;
+use crate::tasks::aliases;
 use crate::tasks::event_handlers::{HandledValues, Handlers};
 use crate::tasks::mdns::Discovery;
 use crate::tasks::templates::TemplateRunner;
@@ -273,6 +274,7 @@ impl Starting {
         };
 
         tokio::spawn(peers::serve(core.clone(), requests));
+        tokio::spawn(aliases::follow(core.clone()));
 
         let handlers =
             Handlers::start(&core, events, config.event_handlers.clone(), inherited.handled_values);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serfdom_client::remote::wire::MemberDrain;
 use tokio::sync::watch;
 
+use crate::config::service::NODE_ID;
 use crate::core::Core;
 use crate::core::local::error::RegistryError;
 use crate::core::local::handle::LocalNode;
@@ -155,12 +156,16 @@ impl Access {
         Ok(())
     }
 
-    /// Like [`Self::require_service`], for the service that has the check with this ID.
+    /// Like [`Self::require_service`], for the service that has the check with this ID. No token changes a check of the node.
     pub(super) fn require_check(&self, id: &str) -> Result<(), RegistryError> {
         if !self.is_limited() {
             return Ok(());
         }
-        self.require_service(&self.core.local().service_of_check(id)?)
+
+        match self.core.local().service_of_check(id)?.as_str() {
+            NODE_ID => Ok(self.require(Need::RpcAuth)?),
+            service => self.require_service(service),
+        }
     }
 
     /// Like [`Self::require_check`], and logs the name of the token.

@@ -1,10 +1,12 @@
 //! The definition of a service of this node. Both formats parse into it, and it states their rules as fields.
+//!
+//! Consul's checks of the whole node follow the rules for the checks of a service. So they have a definition too.
 
 pub(crate) mod admission;
 
 pub use serfdom_client::remote::services::ServiceSettings;
 
-use super::consul::check::{self as consul_check, InvalidConsulChecks, default_check_id};
+use super::consul::check::{self as consul_check, ConsulCheck, InvalidConsulChecks, default_check_id};
 use super::consul::definition::ConsulService;
 use crate::checks::service::{Origin, ServiceCheck};
 use crate::checks::settings::{InvalidChecks, service_checks};
@@ -12,6 +14,10 @@ use crate::model::service::{InvalidService, Service, Strictness};
 
 /// Maximum number of checks of a service. Each one takes a task, and room in the member state.
 const CHECKS_MAX: usize = 64;
+/// Maximum number of Consul's checks of the node. A change of one announces all.
+const NODE_CHECKS_MAX: usize = 256;
+/// The ID of the definition that has Consul's checks of the node. No service has it.
+pub(crate) const NODE_ID: &str = "";
 
 /// A service with valid settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +32,8 @@ pub(crate) struct Definition {
     pub(crate) origin: Origin,
     /// What `services.json` stores. No rule depends on it.
     pub(crate) written: Written,
+    /// The checks that clients have added to a definition of the configuration. They are the last of `checks`.
+    pub(crate) added: Vec<ConsulCheck>,
 }
 
 /// A service as written, in one of the two formats.
@@ -40,8 +48,8 @@ pub(crate) enum Written {
 pub(crate) enum InvalidDefinition {
     #[error(transparent)]
     Service(#[from] InvalidService),
-    #[error("it has {0} checks, and the limit is {CHECKS_MAX}; remove some")]
-    TooManyChecks(usize),
+    #[error("it has {count} checks, and the limit is {max}; remove some")]
+    TooManyChecks { count: usize, max: usize },
     #[error(transparent)]
     Checks(#[from] InvalidChecks),
     #[error(transparent)]
@@ -65,8 +73,69 @@ impl Definition {
         }
     }
 
+    /// The node, with the checks that Consul's files have for it.
+    pub(crate) fn of_node(written: Vec<ConsulCheck>) -> Result<Self, InvalidDefinition> {
+        let mut node = Self::bare_node();
+        node.append(&written, Origin::Configuration)?;
+        node.written = Written::Consul(ConsulService { checks: written, ..ConsulService::default() });
+        Ok(node)
+    }
+
+    /// The node without checks.
+    pub(crate) fn bare_node() -> Self {
+        Self {
+            service: Service::new(NODE_ID, 0),
+            checks: Vec::new(),
+            check_ids: Vec::new(),
+            reserves_check_ids: true,
+            origin: Origin::Configuration,
+            written: Written::Consul(ConsulService::default()),
+            added: Vec::new(),
+        }
+    }
+
     pub(crate) fn id(&self) -> &str {
         &self.service.id
+    }
+
+    pub(crate) fn is_node(&self) -> bool {
+        self.id() == NODE_ID
+    }
+
+    /// The IDs of its checks, without the added ones.
+    pub(crate) fn written_check_ids(&self) -> &[String] {
+        &self.check_ids[..self.check_ids.len() - self.added.len()]
+    }
+
+    /// Replaces the checks that clients have added.
+    pub(crate) fn with_added(mut self, added: Vec<ConsulCheck>) -> Result<Self, InvalidDefinition> {
+        let count = self.written_check_ids().len();
+        self.checks.truncate(count);
+        self.check_ids.truncate(count);
+
+        self.append(&added, Origin::Client)?;
+        self.reserves_check_ids = matches!(self.written, Written::Consul(_)) || !added.is_empty();
+        self.added = added;
+        Ok(self)
+    }
+
+    fn append(&mut self, written: &[ConsulCheck], origin: Origin) -> Result<(), InvalidDefinition> {
+        let max = if self.is_node() { NODE_CHECKS_MAX } else { CHECKS_MAX };
+        check_count(self.checks.len() + written.len(), max)?;
+
+        for mut check in consul_check::validate(written, origin)? {
+            if self.check_ids.contains(&check.name) || self.checks.iter().any(|own| own.name == check.name) {
+                return Err(InvalidConsulChecks::IdTaken(check.name).into());
+            }
+            // As in Consul, it has no service to remove.
+            if self.is_node() {
+                check.remove_after = None;
+            }
+
+            self.check_ids.push(check.name.clone());
+            self.checks.push(check);
+        }
+        Ok(())
     }
 
     fn of_settings(settings: ServiceSettings, origin: Origin) -> Result<Self, InvalidDefinition> {
@@ -80,7 +149,7 @@ impl Definition {
         };
         service.validate(Strictness::Strict)?;
 
-        let count = check_count(settings.checks.len())?;
+        let count = check_count(settings.checks.len(), CHECKS_MAX)?;
         Ok(Self {
             checks: service_checks(&settings.checks, origin)?,
             check_ids: (0..count).map(|index| default_check_id(&service.id, index, count)).collect(),
@@ -88,6 +157,7 @@ impl Definition {
             service,
             origin,
             written: Written::Native(settings),
+            added: Vec::new(),
         })
     }
 
@@ -95,7 +165,7 @@ impl Definition {
         let service = written.service();
         service.validate(Strictness::Lenient)?;
 
-        check_count(written.checks.len())?;
+        check_count(written.checks.len(), CHECKS_MAX)?;
         Ok(Self {
             checks: consul_check::validate(&written.checks, origin)?,
             check_ids: written.checks.iter().map(|check| check.id.clone()).collect(),
@@ -103,12 +173,18 @@ impl Definition {
             service,
             origin,
             written: Written::Consul(written),
+            added: Vec::new(),
         })
     }
 }
 
-fn check_count(count: usize) -> Result<usize, InvalidDefinition> {
-    if count > CHECKS_MAX { Err(InvalidDefinition::TooManyChecks(count)) } else { Ok(count) }
+/// The words for the definition with this ID in a message.
+pub(crate) fn owner_name(id: &str) -> String {
+    if id == NODE_ID { "the node".to_owned() } else { format!("the service '{id}'") }
+}
+
+fn check_count(count: usize, max: usize) -> Result<usize, InvalidDefinition> {
+    if count > max { Err(InvalidDefinition::TooManyChecks { count, max }) } else { Ok(count) }
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use super::local::handle::LocalNode;
 use crate::checks::Check;
 use crate::checks::service::ServiceCheck;
+use crate::config::service::NODE_ID;
 use crate::model::availability::availability_of;
 use crate::model::node::Node;
 use crate::model::service::CheckResult;
@@ -83,7 +84,7 @@ async fn attempt_of_node(check: Check) -> Option<Failure> {
 async fn attempt_of_service(id: String, check: ServiceCheck) -> Option<Failure> {
     let error = check.attempts()?.attempt().await.into_result().err()?;
     let error = check.public_error(&error);
-    Some(Failure { service: Some(id), check: check.name, error })
+    Some(Failure { service: (id != NODE_ID).then_some(id), check: check.name, error })
 }
 
 /// `None` if the check was removed during its attempt.

@@ -17,6 +17,7 @@ pub(crate) mod member_filter;
 pub(crate) mod peers;
 pub(crate) mod queries;
 pub(crate) mod readiness;
+pub(crate) mod reload;
 pub(crate) mod rendering;
 pub(crate) mod restart;
 pub(crate) mod summary;
@@ -46,6 +47,7 @@ use self::local::handle::LocalNode;
 use self::member_filter::{Filter, FilterMatcher, MatchError};
 use self::queries::ClientQuery;
 use self::queries::results::Results;
+use self::reload::Reloads;
 use self::rendering::{NamedTemplates, RenderError};
 use self::restart::Restarts;
 use self::tokens::Tokens;
@@ -86,6 +88,7 @@ pub(crate) struct Core {
     hand_over: HandOver,
     is_stop_requested: watch::Sender<bool>,
     is_remote_maintenance_disabled: watch::Sender<bool>,
+    reloads: Reloads,
     restarts: Restarts,
     run_id: u64,
 }
@@ -145,6 +148,7 @@ impl Core {
             hand_over: HandOver::default(),
             is_stop_requested: watch::Sender::new(false),
             is_remote_maintenance_disabled: watch::Sender::new(config.disable_remote_maintenance),
+            reloads: Reloads::default(),
             restarts: Restarts::new(restart_failure),
             run_id: RandomState::new().hash_one(0),
         }
@@ -373,6 +377,10 @@ impl Core {
     }
 
     // Reloads
+
+    pub(crate) fn reloads(&self) -> &Reloads {
+        &self.reloads
+    }
 
     pub(crate) fn set_event_handlers(&self, handlers: EventHandlers) {
         self.event_handlers.send_replace(handlers);

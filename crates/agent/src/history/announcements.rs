@@ -6,7 +6,7 @@ use std::mem;
 use compact_str::CompactString;
 use serfdom::{MemberState, Name};
 
-use super::entry::{Change, Entry, Topic, shortened, shortened_error, shortened_reason};
+use super::entry::{Change, Entry, OF_ALL_SERVICES, Topic, shortened, shortened_error, shortened_reason};
 use super::restored::RestoredServices;
 use crate::model::service::announcement::{Announcement, part_of, service_key};
 use crate::model::service::{CheckResult, Service};
@@ -90,11 +90,10 @@ pub(super) fn compare(
         entries.push(Entry::of_service(node, service, Change::ServiceDeregistered, Topic::Service));
     }
 
-    Comparison {
-        entries,
-        announcement: Announcement::decode_node(&state),
-        announced: Announced { state, failing },
-    }
+    let announcement = Announcement::decode_node(&state);
+    entries.extend(node_check_entries(node, &announcement, &mut failing));
+
+    Comparison { entries, announcement, announced: Announced { state, failing } }
 }
 
 /// Whether clients find the service under another name or at another endpoint.
@@ -148,6 +147,29 @@ fn check_entries(node: &Name, service: &Service, failing: &mut BTreeSet<CheckKey
         let is_removed = service.checks.iter().all(|check| check.name != key.name);
         let reason = if is_removed { "the check was removed" } else { "" };
         entries.push(Entry { reason: reason.into(), ..entry(&key.name, Change::ServicePassing) });
+    }
+    entries
+}
+
+/// Like [`check_entries`], for Consul's checks of the node. The others have their entries from the tag `failing`.
+fn node_check_entries(
+    node: &Name,
+    announcement: &Announcement,
+    failing: &mut BTreeSet<CheckKey>,
+) -> Vec<Entry> {
+    let checks = announcement.node_checks.iter().filter(|check| check.details.is_some()).cloned().collect();
+    // No service has the empty ID.
+    let owner = Service { checks, ..Service::new("", 0) };
+
+    let mut entries = Vec::new();
+    for found in check_entries(node, &owner, failing) {
+        let (change, reason) = match found.change {
+            Change::ServiceFailing => (Change::CheckFailing, OF_ALL_SERVICES.into()),
+            _ => (Change::CheckPassing, found.reason),
+        };
+        let mut entry = Entry { reason, error: found.error, ..Entry::new(node, change, Topic::Check) };
+        entry.subject.check = found.subject.check;
+        entries.push(entry);
     }
     entries
 }

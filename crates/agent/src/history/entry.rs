@@ -19,6 +19,8 @@ const TEXT_MAX: usize = 256;
 
 pub(super) const RETURN_AFTER_FAILURE: &str = "returned after a failure";
 pub(super) const RETURN_AFTER_LEAVE: &str = "returned after a leave";
+/// The reason for the failure of one of Consul's checks of the node.
+pub(super) const OF_ALL_SERVICES: &str = "check of all services";
 
 /// One change.
 #[derive(Clone, Debug)]

@@ -9,7 +9,9 @@ use std::time::SystemTime;
 
 use serfdom::{Condition, Member, Name, Status};
 
-use super::entry::{Change, Entry, MemberChange, RETURN_AFTER_FAILURE, RETURN_AFTER_LEAVE, Topic, shortened};
+use super::entry::{
+    Change, Entry, MemberChange, OF_ALL_SERVICES, RETURN_AFTER_FAILURE, RETURN_AFTER_LEAVE, Topic, shortened,
+};
 
 /// The services of one member, by ID.
 pub(super) type RestoredServices = BTreeMap<Name, RestoredService>;
@@ -63,6 +65,8 @@ impl Restored {
         let member = self.members.entry(node.clone()).or_default();
 
         match (entry.change, &entry.subject.check) {
+            // The tags lack such a check, so they cannot show its end.
+            (Change::CheckFailing, _) if entry.reason == OF_ALL_SERVICES => {}
             (Change::CheckFailing, Some(check)) => _ = member.failing.insert(check.clone()),
             (Change::CheckPassing, Some(check)) => _ = member.failing.remove(check),
             (Change::Drained, _) => member.is_drained = true,

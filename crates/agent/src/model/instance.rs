@@ -70,8 +70,7 @@ impl<'a> Instance<'a> {
 
 /// The weight of a service on this member, which depends on whether a check warns.
 pub(crate) fn current_weight(node: &Node, service: &Service) -> u16 {
-    let is_warning = service.is_warning() || node.checks().any(|check| check.is_warning);
-    if is_warning { service.warning_weight() } else { service.weight }
+    if node.warns_of(service) { service.warning_weight() } else { service.weight }
 }
 
 /// Applies the guard against unreachable members to each service of a selection, which is sorted by member.

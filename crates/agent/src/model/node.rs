@@ -186,6 +186,11 @@ impl Node {
             || (self.tagged.has(HealthStatus::Failing) && self.only_in_tag().next().is_some())
     }
 
+    /// The announced checks in Consul's format. The tag `failing` has no room for their IDs.
+    pub(crate) fn consul_checks(&self) -> impl Iterator<Item = &CheckResult> {
+        self.announced_checks.iter().filter(|check| check.details.is_some())
+    }
+
     /// The names in the tag `failing` that have no announced result.
     fn only_in_tag(&self) -> impl Iterator<Item = &str> {
         let tag = self.tags.get(FAILING_TAG).filter(|names| !names.is_empty());

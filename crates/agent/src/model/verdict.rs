@@ -18,11 +18,16 @@ impl Node {
 
     /// The problems of the instance of one of its services.
     pub(crate) fn verdict_of(&self, service: &Service) -> Verdict {
-        // Such an instance follows the tags alone, like the answers for its tags.
+        // Such an instance follows the tag `failing`, like the answers for its tags. That tag lacks Consul's checks.
         if service.is_from_tags {
-            return self.verdict();
+            return self.verdict().with(Failing, self.consul_checks().any(|check| check.is_failing));
         }
         self.verdict().without(Failing).with(Failing, self.has_failing_check()) | service.verdict()
+    }
+
+    /// Whether a check of one of its services, or of the node, warns.
+    pub(crate) fn warns_of(&self, service: &Service) -> bool {
+        service.is_warning() || self.checks().any(|check| check.is_warning)
     }
 
     /// Whether the member is in service, unless it is unreachable.

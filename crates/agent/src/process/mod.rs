@@ -158,6 +158,7 @@ impl Process {
     async fn run_until_end(&mut self, is_resumed: bool) -> End {
         let mut restart =
             self.successor.clone().map(|successor| successor.accept_request(&self.agent).boxed());
+        let mut reloads = self.agent.core().reloads().accept_requests();
         let mut first_join = Some(join_and_report(&self.agent, &self.log, is_resumed).boxed());
         let mut start_report: Option<BoxFuture<'static, ()>> = None;
         loop {
@@ -189,6 +190,7 @@ impl Process {
                         return End::Pause;
                     }
                 }
+                Some(client) = reloads.recv(), if self.reloader.is_idle() => self.reloader.request_for(client).await,
                 loaded = self.reloader.loaded() => self.reloader.apply(loaded, &mut self.agent, &self.log).await,
                 Some(signal) = self.signals.recv() => {
                     if let Some(end) = self.handle_signal(signal).await {

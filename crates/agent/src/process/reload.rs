@@ -1,4 +1,5 @@
-//! Reloads at SIGHUP. The files are read on another thread, so a pipe or file system that hangs delays only the reload.
+//! Reloads at SIGHUP and for clients. The files are read on another thread, so a pipe or file system that hangs
+//! delays only the reload.
 
 use std::future::pending;
 use std::mem;
@@ -12,12 +13,15 @@ use crate::agent::error::ReloadError;
 use crate::config::reload::SignalSettings;
 use crate::config::{self, Config, HostNames, Loaded, Sources};
 use crate::core::local::error::TagsError;
+use crate::core::reload::{ReloadFailure, Request};
 use crate::support::logging::Log;
 use crate::support::platform::systemd;
 
 pub(super) struct Reloader {
     sources: Sources,
     reading: Option<JoinHandle<Loaded>>,
+    /// The client that waits for `reading`.
+    client: Option<Request>,
     /// Whether SIGHUP has arrived again since `reading` began.
     is_requested_again: bool,
     /// The settings of the last valid configuration.
@@ -30,6 +34,7 @@ impl Reloader {
             // The start has printed the warnings about the command line.
             sources: Sources { warnings: Vec::new(), ..sources.clone() },
             reading: None,
+            client: None,
             is_requested_again: false,
             signal_settings: SignalSettings::of(config),
         }
@@ -50,6 +55,16 @@ impl Reloader {
         }
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        self.reading.is_none()
+    }
+
+    /// Starts to read the configuration for a client. A reading in progress may be too old, so call it only while idle.
+    pub(super) async fn request_for(&mut self, client: Request) {
+        self.client = Some(client);
+        self.request().await;
+    }
+
     /// Waits for the end of a reading. The future may be dropped at any time. [`Self::apply`] must follow.
     pub(super) async fn loaded(&mut self) -> Result<Loaded, JoinError> {
         let Some(reading) = &mut self.reading else { return pending().await };
@@ -59,9 +74,15 @@ impl Reloader {
     }
 
     pub(super) async fn apply(&mut self, loaded: Result<Loaded, JoinError>, agent: &mut Agent, log: &Log) {
-        match loaded {
+        let result = match loaded {
             Ok(loaded) => self.apply_loaded(loaded, agent, log),
-            Err(error) => console::print(Error, format!("Failed to reload configs: {error}")),
+            Err(error) => {
+                console::print(Error, format!("Failed to reload configs: {error}"));
+                Err(ReloadFailure::Invalid)
+            }
+        };
+        if let Some(client) = self.client.take() {
+            let _ = client.send(result);
         }
 
         if mem::take(&mut self.is_requested_again) {
@@ -77,14 +98,14 @@ impl Reloader {
         self.reading = Some(spawn_blocking(move || config::load(&sources, HostNames::Skip)));
     }
 
-    fn apply_loaded(&mut self, loaded: Loaded, agent: &mut Agent, log: &Log) {
+    fn apply_loaded(&mut self, loaded: Loaded, agent: &mut Agent, log: &Log) -> Result<(), ReloadFailure> {
         console::print_warnings(&loaded);
         let plan = match agent.plan_reload(loaded) {
             Ok(plan) => plan,
             Err(error) => {
                 console::print(Error, error.startup_message());
                 console::print(Error, "Failed to reload configs");
-                return;
+                return Err(ReloadFailure::Invalid);
             }
         };
 
@@ -103,13 +124,18 @@ impl Reloader {
             console::print(Warn, format!("Restart the agent to apply changes to: {keys}"));
         }
         self.signal_settings = plan.signals;
+        let has_log_level = plan.log_level.is_ok();
 
         match agent.apply(plan) {
             // In the background: the tags may take a while to spread, and must not delay signals.
             Ok(publication) => {
                 tokio::spawn(async { publication.await.unwrap_or_else(report) });
+                if has_log_level { Ok(()) } else { Err(ReloadFailure::Invalid) }
             }
-            Err(error) => report(error),
+            Err(error) => {
+                report(error);
+                Err(ReloadFailure::Invalid)
+            }
         }
     }
 }

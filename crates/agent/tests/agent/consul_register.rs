@@ -95,14 +95,10 @@ fn rejected_request_names_its_cause_and_changes_nothing() {
         ("service/register", with_check(json!({"OSService": "web", "Interval": "1s"})), 501, "'OSService'"),
         ("service/register", with_check(json!({"TTL": "10"})), 400, "unit"),
         ("service/register", with_check(header), 400, "header 'A'"),
-        (
-            "service/register",
-            json!({"Name": "db", "Check": {"CheckID": "service:web", "TTL": "1h"}}),
-            400,
-            "too",
-        ),
-        ("check/register", json!({"Name": "disk", "TTL": "1h"}), 501, "'ServiceID'"),
-        ("check/pass/other", Value::Null, 404, "no check"),
+        ("check/register", json!({"Name": "disk", "Args": ["true"], "Interval": "1s"}), 400, "command"),
+        ("check/register", json!({"Name": "disk", "ServiceID": "db", "TTL": "1h"}), 404, "no service"),
+        ("check/pass/other", Value::Null, 404, r#"CheckID "other" does not have associated TTL"#),
+        ("reload", Value::Null, 501, "another program"),
         ("check/update/service:web", json!({"Status": "fine"}), 400, "'Status'"),
         ("maintenance", Value::Null, 400, "'enable'"),
     ] {

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use serde_json::{Value, json};
 
 use crate::agents::{Agent, Program};
-use crate::harness::consul::{put, statuses};
+use crate::harness::consul::{put, statuses, try_put};
 use crate::harness::host::converge;
 use crate::harness::http::get;
 use crate::harness::in_process::InProcess;
@@ -104,6 +104,54 @@ fn reboot_longer_than_the_ttl_keeps_instances_out_until_they_report() {
     put(&api, "check/pass/service:web", &Value::Null);
     assert!(a.cli("services", &["pass", "own"]).status.success());
     assert_eq!(statuses(&api), ["service:file=critical", "service:own=passing", "service:web=passing"]);
+}
+
+#[cfg(unix)]
+#[test]
+fn check_of_the_node_takes_its_services_out_across_restarts_until_a_reload_removes_it() {
+    let (mut a, (b, peer)) = (agent("a"), InProcess::with_consul("b", json!({})));
+    fs::create_dir(a.path("consul.d")).expect("a new directory");
+    let disk =
+        json!({"id": "disk, root", "name": "Disk", "notes": "a note", "ttl": "1h", "status": "passing"});
+    a.write("consul.d/disk.json", &json!({"check": disk}).to_string());
+    let settings = json!({
+        "data_dir": "data", "consul_config_dir": "consul.d", "retry_join": [b.gossip],
+        "services": [{"name": "web", "port": 80}], "tags": {"service": "db", "port": "1"},
+    });
+    a.write("config.json", &settings.to_string());
+    a.start(&["-config-file=config.json"]);
+
+    let wait_available = |count: &str| {
+        until(count, || (run(&b, "services", "-format=text").1.matches(count).count() == 2).then_some(()));
+    };
+    wait_available("1 of 1");
+    put(&address(&a, "Consul"), "check/fail/disk,%20root?note=full", &Value::Null);
+    wait_available("0 of 1");
+
+    let check = &get(&peer, "/v1/health/state/critical").json()[0];
+    assert_eq!(
+        ["CheckID", "Name", "Notes", "Output"].map(|key| &check[key]),
+        ["disk, root", "Disk", "a note", "full"]
+    );
+    for (command, arguments) in [("checks", "a"), ("services", "web"), ("history", "a")] {
+        until(command, || run(&b, command, arguments).1.contains("disk, root").then_some(()));
+    }
+
+    assert!(a.cli("restart", &[]).status.success());
+    assert_eq!(statuses(&address(&a, "Consul")), ["disk, root=critical"]);
+    a.kill();
+    a.start(&["-config-file=config.json"]);
+    let api = address(&a, "Consul");
+
+    a.write("consul.d/disk.json", r#"{"check": {"name": "disk", "tcp": "127.0.0.1:1"}}"#);
+    assert_eq!(try_put(&api, "reload", &Value::Null).status, 500);
+    a.wait_log("disk.json");
+    assert_eq!(statuses(&api), ["disk, root=critical"]);
+
+    a.write("consul.d/disk.json", r#"{"check": {"name": "disk", "args": ["true"], "interval": "1h"}}"#);
+    put(&api, "reload", &Value::Null);
+    wait_available("1 of 1");
+    assert_eq!(statuses(&api), ["disk=passing"]);
 }
 
 /// What Nomad registers for one allocation behind Traefik.

@@ -206,6 +206,29 @@ fn services_log_of_format_1_has_all_changes_and_is_merged() {
     }
 }
 
+#[test]
+fn services_files_of_format_2_have_added_checks_and_further_keys() {
+    // The checks get a server of this test.
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let target = server.local_addr().expect("bound").to_string();
+    let content = |name: &str| fixture(&format!("../../formats/{name}")).replace("127.0.0.9:9000", &target);
+
+    for (file, name) in [("services.json", "services-2.json"), ("services.log", "services-log-2.jsonl")] {
+        let mut agent =
+            configured("a", &json!({"data_dir": ".", "services": [{"name": "db", "port": 5432}]}));
+        agent.write(file, &content(name));
+        agent.start(&[]);
+
+        let checks = &instance(&agent, "db")["checks"];
+        assert_eq!([&checks[0]["name"], &checks[0]["error"], &checks[1]["name"]], ["disk", "full", "lag"]);
+
+        // The agent writes the same bytes.
+        assert!(agent.cli("drain", &["-service=db", "on"]).status.success());
+        assert!(agent.cli("drain", &["-service=db", "off"]).status.success());
+        assert_eq!(agent.read("services.json"), content("services-2.json"));
+    }
+}
+
 /// The value of each key that the agent evaluates, and of each number, duration and switch of the node.
 fn values(config: &mut Config) -> Map<String, Value> {
     let Value::Object(mut values) = json!(config.settings) else { panic!("the settings are an object") };

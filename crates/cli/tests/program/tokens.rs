@@ -229,6 +229,10 @@ fn consul_routes() -> Vec<Route<'static>> {
         ("PUT /v1/agent/service/maintenance/db?enable=true", "", NONE),
         ("PUT /v1/agent/service/deregister/db", "", NONE),
         ("PUT /v1/agent/maintenance?enable=true", "", NONE),
+        ("PUT /v1/agent/check/deregister/_node_maintenance", "", NONE),
+        ("PUT /v1/agent/check/deregister/_service_maintenance:db", "", NONE),
+        ("PUT /v1/agent/reload", "", NONE),
+        ("GET /v1/agent/health/service/id/db", "", ALL),
         ("PUT /v1/kv/app/x", "1", VALUE),
         ("GET /v1/kv/app/x?raw", "", READ),
         ("GET /v1/kv/app/?recurse", "", READ),
@@ -269,6 +273,26 @@ fn routes_admit_the_same_tokens_over_tls() {
             certificate.send(&address, line, &[&authorization, "Content-Type: application/json"], body)
         });
     }
+}
+
+#[test]
+fn token_cannot_change_or_move_a_check_of_the_node_or_of_another_service() {
+    let tokens = [token("service", &["-service=web"]), token("every", &["-service=*"])];
+    let (_agent, address) = InProcess::with_consul("a", settings(&tokens));
+    let disk = r#"{"Name": "disk", "TTL": "1h"}"#;
+    for check in [disk, r#"{"Name": "lag", "ServiceID": "db", "TTL": "1h"}"#] {
+        assert_eq!(request(&address, ADMIN, "PUT /v1/agent/check/register", check).status, 200);
+    }
+
+    let web = |id| json!({"Name": "web", "Check": {"CheckID": id, "TTL": "1h"}}).to_string();
+    let routes: [Route<'_>; 5] = [
+        ("PUT /v1/agent/check/register", disk, NONE),
+        ("PUT /v1/agent/check/fail/disk", "", NONE),
+        ("PUT /v1/agent/check/deregister/disk", "", NONE),
+        ("PUT /v1/agent/service/register", &web("disk"), NONE),
+        ("PUT /v1/agent/service/register", &web("lag"), &["every"]),
+    ];
+    assert_routes(&address, &tokens, &routes);
 }
 
 #[test]

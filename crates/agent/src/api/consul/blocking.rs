@@ -11,7 +11,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serfdom::Closed;
 use serfdom::duration::GoDuration;
-use tokio::sync::{Mutex, SemaphorePermit, watch};
+use tokio::sync::{Mutex, SemaphorePermit};
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::sleep;
 
@@ -104,7 +104,7 @@ impl<S: Source> Results<S> {
         }
         drop((table, result));
 
-        open.wait(cx, &mut changes, wait).await?;
+        open.wait(cx, changes.changed(), wait).await?;
         let result = self.0.lock().await.current(cx, &query, known).await?;
         Ok(respond(result, known))
     }
@@ -189,13 +189,13 @@ async fn follow<S: Source>(shared: Arc<Mutex<Table<S>>>, core: Arc<Core>) {
 }
 
 /// A query that waits. It counts against the limit and in the metrics until it is dropped.
-struct OpenQuery<'a> {
+pub(super) struct OpenQuery<'a> {
     telemetry: &'a Telemetry,
     _permit: SemaphorePermit<'a>,
 }
 
 impl<'a> OpenQuery<'a> {
-    fn new(cx: &'a Context) -> ApiResult<Self> {
+    pub(super) fn new(cx: &'a Context) -> ApiResult<Self> {
         let permit = cx.api.open_queries.try_acquire().map_err(|_| {
             let max = cx.api.queries_max;
             let message = format!("{max} blocking queries are open; try again later, or ask another agent");
@@ -207,12 +207,12 @@ impl<'a> OpenQuery<'a> {
         Ok(Self { telemetry, _permit: permit })
     }
 
-    async fn wait(self, cx: &Context, changes: &mut watch::Receiver<()>, limit: Duration) -> ApiResult<()> {
+    pub(super) async fn wait(self, cx: &Context, change: impl Future, limit: Duration) -> ApiResult<()> {
         let _waiting = cx.client.begin_wait();
         tokio::select! {
             biased;
             () = cx.core().node().closed() => return Err(server_error(Closed)),
-            _ = changes.changed() => self.telemetry.count(|agent| agent.consul_wakeups += 1),
+            _ = change => self.telemetry.count(|agent| agent.consul_wakeups += 1),
             // The client has gone, or has only closed its sending side and still reads the answer.
             () = cx.client.input_ended() => {}
             () = sleep(limit) => {}
@@ -241,7 +241,7 @@ fn known_index(cx: &Context) -> ApiResult<u64> {
     }
 }
 
-fn wait(cx: &Context) -> ApiResult<Duration> {
+pub(super) fn wait(cx: &Context) -> ApiResult<Duration> {
     let asked = match cx.value("wait") {
         None | Some("") => Duration::ZERO,
         Some(text) => {

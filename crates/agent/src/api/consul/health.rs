@@ -55,13 +55,14 @@ pub(super) fn service(view: &View<'_>, name: &str) -> ApiResult<Answer> {
 
     // The guard must not count on instances that the client does not get.
     let is_passing_only = view.options.is_passing_only;
-    let is_candidate =
-        |service: &Service| service.has_name(name) && !(is_passing_only && service.is_warning());
+    let is_candidate = |node: &Node, service: &Service| {
+        service.has_name(name) && !(is_passing_only && node.warns_of(service))
+    };
     // But a filter for checks reads what the guard decides, so it cannot come first.
     let is_after_guard = filter.reads("Checks");
     let instances = view.instances(|node, service| {
         let entry = || Entry::without_checks(node, service, view.datacenter());
-        is_candidate(service) && (is_after_guard || filter.matches(entry))
+        is_candidate(node, service) && (is_after_guard || filter.matches(entry))
     });
 
     let mut entries = Vec::with_capacity(instances.len());

@@ -15,6 +15,7 @@ mod health;
 mod host;
 mod index;
 mod kv;
+mod local;
 mod objects;
 mod path;
 mod query;

@@ -19,6 +19,11 @@ use crate::model::service::details::{NamedPort, ServiceLocality};
 use crate::model::service::{CheckResult, Service};
 use crate::model::text_map::TextMap;
 
+/// The ID of the check that stands for the drain of a node.
+pub(super) const NODE_MAINTENANCE: &str = "_node_maintenance";
+/// The same for a service, whose ID follows.
+pub(super) const SERVICE_MAINTENANCE: &str = "_service_maintenance:";
+
 /// A UUID that all agents derive from the name of a member.
 #[derive(Clone, Copy)]
 pub(super) struct NodeId(u128);
@@ -137,7 +142,7 @@ pub(super) struct ServiceObject<'a> {
     weights: Weights,
     enable_tag_override: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    content_hash: Option<String>,
+    pub(super) content_hash: Option<String>,
     #[serde(flatten)]
     in_catalog: Option<CatalogFields>,
 }
@@ -187,14 +192,17 @@ impl<'a> ServiceObject<'a> {
         object
     }
 
-    /// The form of `agent/service/ID`, with a hash that changes with its content.
-    pub(super) fn single(service: &'a Service) -> Self {
-        let object = Self { in_catalog: None, ..Self::new(service) };
-        let content = serde_json::to_vec(&object).expect("all keys are strings");
-        Self { content_hash: Some(format!("{:032x}", xxh3_128(&content))), ..object }
+    /// The form of `agent/service/ID` and of `agent/health`.
+    pub(super) fn without_indexes(service: &'a Service) -> Self {
+        Self { in_catalog: None, ..Self::new(service) }
     }
 
-    /// The form without indexes.
+    /// It changes with the content.
+    pub(super) fn hash(&self) -> String {
+        format!("{:032x}", xxh3_128(&serde_json::to_vec(self).expect("all keys are strings")))
+    }
+
+    /// The form of `agent/services`.
     pub(super) fn local(service: &'a Service) -> Self {
         let details = service.details();
         let addresses = details.tagged_addresses.iter();
@@ -323,6 +331,15 @@ impl<'a> CheckObject<'a> {
         }
     }
 
+    fn of_result(node: &'a str, id: String, check: &'a CheckResult, errors: Errors) -> Self {
+        Self {
+            notes: check.notes().into(),
+            output: output(check, errors).into(),
+            kind: check.kind(),
+            ..Self::of_node(node, id, check.title(), check.status().into())
+        }
+    }
+
     /// The check that stands for a drain. Clients look for its ID.
     fn maintenance(node: &'a str, id: impl Into<Cow<'a, str>>, name: &'a str, reason: &'a str) -> Self {
         Self {
@@ -338,14 +355,18 @@ pub(super) fn node_checks(node: &Node, errors: Errors) -> Vec<CheckObject<'_>> {
     let mut checks = Vec::new();
     if node.verdict().has(Drained) {
         let name = "Node Maintenance Mode";
-        checks.push(CheckObject::maintenance(&node.name, "_node_maintenance", name, &node.drain_reason));
+        checks.push(CheckObject::maintenance(&node.name, NODE_MAINTENANCE, name, &node.drain_reason));
     }
 
-    checks.extend(node.checks().map(|check| {
+    checks.extend(node.checks().filter(|check| check.details.is_none()).map(|check| {
         let (id, name) = (check.name.to_string(), check.title().to_owned());
         let object = CheckObject::of_node(&node.name, id, name, check.status().into());
         CheckObject { output: output(&check, errors).to_owned().into(), ..object }
     }));
+    checks.extend(
+        node.consul_checks()
+            .map(|check| CheckObject::of_result(&node.name, check.name.to_string(), check, errors)),
+    );
     checks
 }
 
@@ -355,15 +376,14 @@ pub(super) fn service_checks<'a>(
     errors: Errors,
 ) -> Vec<CheckObject<'a>> {
     let maintenance = service.verdict().has(Drained).then(|| {
-        let id = format!("_service_maintenance:{}", service.id);
+        let id = format!("{SERVICE_MAINTENANCE}{}", service.id);
         CheckObject::maintenance(node, id, "Service Maintenance Mode", &service.details().drain_reason)
     });
-    let results = service.checks.iter().enumerate().map(|(at, check)| CheckObject {
-        notes: check.notes().into(),
-        output: output(check, errors).into(),
-        kind: check.kind(),
-        ..CheckObject::of_node(node, check_id(service, at), check.title(), check.status().into())
-    });
+    let results = service
+        .checks
+        .iter()
+        .enumerate()
+        .map(|(at, check)| CheckObject::of_result(node, check_id(service, at), check, errors));
 
     let of_service = |check| CheckObject {
         service_id: &service.id,
@@ -380,7 +400,9 @@ fn check_id(service: &Service, index: usize) -> String {
     if check.details.is_some() {
         check.name.to_string()
     } else {
-        default_check_id(&service.id, index, service.checks.len())
+        // The checks that clients have added follow, and do not count.
+        let count = service.checks.iter().filter(|check| check.details.is_none()).count();
+        default_check_id(&service.id, index, count)
     }
 }
 

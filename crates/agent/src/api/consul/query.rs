@@ -73,8 +73,8 @@ async fn execute(cx: Context, Path(name): Path<String>) -> ApiResult {
 
 /// The instances in the order of the result. The agent has no failover list for another datacenter than its own.
 fn available_instances<'a>(view: &View<'a>, name: &str, is_own: bool) -> Vec<Instance<'a>> {
-    let is_selected = |_: &Node, service: &Service| {
-        service.has_name(name) && !(view.options.is_passing_only && service.is_warning())
+    let is_selected = |node: &Node, service: &Service| {
+        service.has_name(name) && !(view.options.is_passing_only && node.warns_of(service))
     };
     let mut instances = if is_own { view.local_instances(is_selected) } else { view.instances(is_selected) };
     instances.retain(Instance::is_available);

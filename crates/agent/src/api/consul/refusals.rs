@@ -52,10 +52,8 @@ const REPLACEMENTS: &[(&str, &str)] = &[
     ("agent/join", "'serf join'"),
     ("agent/leave", "'serf leave'"),
     ("agent/force-leave", "'serf force-leave'"),
-    ("agent/reload", "the signal SIGHUP"),
     ("agent/monitor", "'serf monitor'"),
     ("agent/metrics", "/metrics at 'http_addr'"),
-    ("agent/health", "/v1/health/service"),
 ];
 
 /// The first segments of Consul's other routes.

@@ -1,42 +1,40 @@
-//! The services and checks of this agent: registration, reports and maintenance.
-
-use std::collections::BTreeMap;
+//! The changes of this agent: registration, reports, maintenance and reload.
 
 use axum::Router;
 use axum::extract::Path;
 use axum::http::StatusCode;
-use axum::routing::{MethodRouter, get, put};
+use axum::routing::{MethodRouter, put};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Deserializer, Value};
 use serfdom::Tags;
 
 use super::error::{ApiError, ApiResult, bad_request, forbidden, not_found, server_error};
-use super::filter::{Filter, shapes};
-use super::objects::{ServiceObject, node_checks, service_checks};
+use super::objects::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
+use super::refusals::not_implemented;
 use super::request::Context;
 use crate::checks::outcome::Outcome;
 use crate::checks::service::Origin;
-use crate::config::consul::definition::ConsulService;
 use crate::config::consul::json::{self, Rejection};
-use crate::config::service::{Definition, Written};
+use crate::config::service::{Definition, NODE_ID, Written};
 use crate::core::local::error::{InvalidChange, RegistryError};
 use crate::core::local::services::Services;
+use crate::core::reload::ReloadFailure;
 use crate::history::ServiceAction;
 use crate::model::health::DRAINED_TAG;
-use crate::model::node::Node;
 use crate::model::service::CheckStatus;
+use crate::model::tokens::Need;
 use crate::support::text::printable;
 
 pub(super) fn routes() -> Router {
     Router::new()
-        .route("/v1/agent/services", get(list_services))
-        .route("/v1/agent/service/{id}", get(show_service))
         .route("/v1/agent/service/register", put(register_service))
+        .route("/v1/agent/service/deregister/", put(missing_id))
         .route("/v1/agent/service/deregister/{*id}", put(deregister_service))
+        .route("/v1/agent/service/maintenance/", put(missing_id))
         .route("/v1/agent/service/maintenance/{*id}", put(set_service_maintenance))
         .route("/v1/agent/maintenance", put(set_node_maintenance))
-        .route("/v1/agent/checks", get(list_checks))
+        .route("/v1/agent/reload", put(reload))
         .route("/v1/agent/check/register", put(register_check))
         .route("/v1/agent/check/deregister/{*id}", put(deregister_check))
         .route("/v1/agent/check/pass/{*id}", report(CheckStatus::Passing))
@@ -45,57 +43,10 @@ pub(super) fn routes() -> Router {
         .route("/v1/agent/check/update/{*id}", put(update_check))
 }
 
-// Reads
-
-async fn list_services(cx: Context) -> ApiResult {
-    let node = local_node(&cx)?;
-    let services = node.services.iter().map(|service| (service.id.as_str(), ServiceObject::local(service)));
-    let filter = Filter::of(&cx, shapes::SERVICE)?;
-    Ok(cx.json(&BTreeMap::from_iter(services.filter(|(_, object)| filter.matches(|| object)))))
-}
-
-async fn show_service(cx: Context, Path(id): Path<String>) -> ApiResult {
-    // An immediate answer would make the client ask without a pause.
-    if cx.value("hash").is_some_and(|hash| !hash.is_empty()) {
-        let text = "Serfdom does not block on 'hash'; remove it, or watch /v1/health/service/NAME";
-        return Err((StatusCode::NOT_IMPLEMENTED, text.to_owned()));
-    }
-
-    if let Some(service) = cx.core().local().service(&id) {
-        return Ok(cx.json(&ServiceObject::single(&service)));
-    }
-
-    // The tags of the member may describe it.
-    let node = local_node(&cx)?;
-    match node.services.iter().find(|service| service.id == id) {
-        Some(service) => Ok(cx.json(&ServiceObject::single(service))),
-        None => Err(registry_error(RegistryError::Unknown(id))),
-    }
-}
-
-async fn list_checks(cx: Context) -> ApiResult {
-    let node = local_node(&cx)?;
-    let mut checks = node_checks(&node, cx.errors());
-    for service in &node.services {
-        checks.extend(service_checks(&node.name, service, cx.errors()));
-    }
-
-    let checks = Filter::of(&cx, shapes::CHECK)?.select(checks);
-    let by_id: BTreeMap<&str, _> = checks.iter().map(|check| (&*check.check_id, check)).collect();
-    Ok(cx.json(&by_id))
-}
-
-/// This node with all changes so far. Unlike the catalog, it does not wait for a join.
-fn local_node(cx: &Context) -> ApiResult<Node> {
-    let node = cx.core().node().local_member().as_ref().and_then(Node::of);
-    let node = node.ok_or_else(|| server_error("this node is not running"))?;
-    Ok(node.with_announcement(cx.core().local().announcement()))
-}
-
 // Services
 
 async fn register_service(cx: Context, body: Bytes) -> ApiResult<()> {
-    // As in Consul, an unknown word counts as false.
+    // As in Consul, any other word counts as false.
     let replaces = cx.flag("replace-existing-checks").unwrap_or_default();
     let mut remarks = Vec::new();
     let service = json::service(parse(&body)?, &mut remarks).map_err(rejection)?;
@@ -107,10 +58,12 @@ async fn register_service(cx: Context, body: Bytes) -> ApiResult<()> {
 
     let with_earlier_checks = move |services: &Services| {
         let mut service = service.clone();
-        if !replaces && let Ok(earlier) = registered(services, &service.id) {
+        if !replaces
+            && let Ok(Definition { written: Written::Consul(earlier), .. }) = services.registered(&service.id)
+        {
             service.keep_checks_of(earlier);
         }
-        definition(service)
+        Ok(Definition::new(Written::Consul(service), Origin::Client)?)
     };
     cx.access().local().define(with_earlier_checks).await.map(drop).map_err(registry_error)
 }
@@ -128,16 +81,8 @@ async fn deregister_service(cx: Context, Path(id): Path<String>) -> ApiResult<()
     }
 }
 
-/// A service that a client has registered through this API.
-fn registered<'a>(services: &'a Services, id: &str) -> Result<&'a ConsulService, RegistryError> {
-    match &services.registered(id)?.written {
-        Written::Consul(service) => Ok(service),
-        Written::Native(_) => Err(InvalidChange::OtherFormat(id.to_owned()).into()),
-    }
-}
-
-fn definition(service: ConsulService) -> Result<Definition, RegistryError> {
-    Ok(Definition::new(Written::Consul(service), Origin::Client)?)
+async fn missing_id() -> ApiError {
+    bad_request("the path ends with '/'; add the ID of the service")
 }
 
 // Checks
@@ -145,74 +90,82 @@ fn definition(service: ConsulService) -> Result<Definition, RegistryError> {
 async fn register_check(cx: Context, body: Bytes) -> ApiResult<()> {
     let mut remarks = Vec::new();
     let (service, check) = json::check_of_service(parse(&body)?, &mut remarks).map_err(rejection)?;
-    let service = service.ok_or_else(|| rejection(json::Unsupported::NodeCheck.into()))?;
-    cx.access().require_check_id(&service, &check.id).map_err(forbidden)?;
-    cx.access().require_service_change(ServiceAction::Register, &service).map_err(registry_error)?;
+    if let Some(service) = &service {
+        cx.access().require_check_id(service, &check.id).map_err(forbidden)?;
+        cx.access().require_service_change(ServiceAction::Register, service).map_err(registry_error)?;
+    } else {
+        cx.access().require(Need::RpcAuth).map_err(forbidden)?;
+    }
     cx.api.remarks.log(&check.id, &remarks);
 
-    let with_check = move |services: &Services| {
-        let mut service = registered(services, &service)?.clone();
-        service.set_check(check.clone());
-        definition(service)
-    };
+    let with_check =
+        move |services: &Services| services.with_check(service.as_deref().unwrap_or(NODE_ID), &check);
     cx.access().local().define(with_check).await.map(drop).map_err(registry_error)
 }
 
 /// An unknown check is no error: clients remove the checks of a service after the service.
 async fn deregister_check(cx: Context, Path(id): Path<String>) -> ApiResult<()> {
-    match cx.access().require_check_removal(&id) {
-        Ok(()) => {}
-        Err(RegistryError::UnknownCheck(_)) => return Ok(()),
-        Err(error) => return Err(registry_error(error)),
+    if id == NODE_MAINTENANCE {
+        return end_node_maintenance(&cx).await;
     }
 
-    let without_check = move |services: &Services| {
-        let (service, index) = services.find_check(&id)?;
-        let mut service = registered(services, &service)?.clone();
-        service.checks.remove(index);
-        definition(service)
+    let removed = match id.strip_prefix(SERVICE_MAINTENANCE) {
+        Some(service) => set_drain(&cx, service, false).await,
+        None => remove_check(&cx, id).await,
     };
-
-    match cx.access().local().define(without_check).await {
-        Ok(_) | Err(RegistryError::UnknownCheck(_)) => Ok(()),
+    match removed {
+        Ok(()) | Err(RegistryError::Unknown(_) | RegistryError::UnknownCheck(_)) => Ok(()),
         Err(error) => Err(registry_error(error)),
     }
 }
 
+async fn remove_check(cx: &Context, id: String) -> Result<(), RegistryError> {
+    cx.access().require_check_removal(&id)?;
+    cx.access().local().define(move |services| services.without_check(&id)).await.map(drop)
+}
+
 fn report(status: CheckStatus) -> MethodRouter {
     put(move |cx: Context, Path(id): Path<String>| async move {
-        cx.access().require_check(&id).map_err(registry_error)?;
+        cx.access().require_check(&id).map_err(report_error)?;
 
         let outcome = Outcome::new(status, cx.value("note").unwrap_or_default());
-        cx.access().local().report_check(&id, outcome).await.map_err(registry_error)
+        cx.access().local().report_check(&id, outcome).await.map_err(report_error)
     })
 }
 
 async fn update_check(cx: Context, Path(id): Path<String>, body: Bytes) -> ApiResult<()> {
-    cx.access().require_check(&id).map_err(registry_error)?;
+    cx.access().require_check(&id).map_err(report_error)?;
 
     let outcome = json::report(parse(&body)?).map_err(rejection)?;
-    cx.access().local().report_check(&id, outcome).await.map_err(registry_error)
+    cx.access().local().report_check(&id, outcome).await.map_err(report_error)
 }
 
 // Maintenance
 
 async fn set_service_maintenance(cx: Context, Path(id): Path<String>) -> ApiResult<()> {
-    let is_enabled = is_enabled(&cx)?;
+    set_drain(&cx, &id, is_enabled(&cx)?).await.map_err(registry_error)
+}
+
+async fn set_drain(cx: &Context, id: &str, is_drained: bool) -> Result<(), RegistryError> {
     let reason = cx.value("reason").unwrap_or_default();
 
-    cx.access().require_service_drain(&id, is_enabled).map_err(registry_error)?;
-    let changed = cx.access().local().set_drain(&id, is_enabled, reason).await;
-    changed.map(drop).map_err(registry_error)
+    cx.access().require_service_drain(id, is_drained)?;
+    cx.access().local().set_drain(id, is_drained, reason).await.map(drop)
 }
 
 async fn set_node_maintenance(cx: Context) -> ApiResult<()> {
-    let node = cx.core().local();
-    let changed = if is_enabled(&cx)? {
-        node.drain_node(cx.value("reason").unwrap_or_default()).await
-    } else {
-        node.change_tags(&[DRAINED_TAG.to_owned()], Tags::new()).await
-    };
+    if !is_enabled(&cx)? {
+        return end_node_maintenance(&cx).await;
+    }
+
+    let changed = cx.core().local().drain_node(cx.value("reason").unwrap_or_default()).await;
+    changed.map(drop).map_err(server_error)
+}
+
+async fn end_node_maintenance(cx: &Context) -> ApiResult<()> {
+    cx.access().require(Need::RpcAuth).map_err(forbidden)?;
+
+    let changed = cx.core().local().change_tags(&[DRAINED_TAG.to_owned()], Tags::new()).await;
     changed.map(drop).map_err(server_error)
 }
 
@@ -221,6 +174,15 @@ fn is_enabled(cx: &Context) -> ApiResult<bool> {
         return Err(bad_request("'enable' is missing; add enable=true or enable=false"));
     }
     cx.flag("enable")
+}
+
+// Reload
+
+async fn reload(cx: Context) -> ApiResult<()> {
+    cx.core().reloads().request().await.map_err(|failure| match failure {
+        ReloadFailure::Unsupported => not_implemented(failure.to_string()),
+        ReloadFailure::Invalid | ReloadFailure::ShuttingDown => server_error(failure),
+    })
 }
 
 // Bodies and errors
@@ -238,6 +200,17 @@ fn rejection(rejection: Rejection) -> ApiError {
         Rejection::Unsupported(_) => (StatusCode::NOT_IMPLEMENTED, rejection.to_string()),
         _ => bad_request(rejection),
     }
+}
+
+/// Clients look for Consul's words to learn that they must register again.
+fn report_error(error: RegistryError) -> ApiError {
+    let (RegistryError::UnknownCheck(id) | RegistryError::Invalid(InvalidChange::NoTtl(id))) = &error else {
+        return registry_error(error);
+    };
+    let words = format!("CheckID {id:?} does not have associated TTL");
+
+    let (status, text) = registry_error(error);
+    (status, format!("{text}: {words}"))
 }
 
 fn registry_error(error: RegistryError) -> ApiError {

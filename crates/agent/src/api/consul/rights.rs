@@ -11,10 +11,12 @@ use crate::model::tokens::Right::{ReadValue, Service, Value};
 const RULES: &[Rule] = &[
     ("GET", "/", AnyToken),
     ("GET", "/v1/agent/checks", AnyToken),
+    ("GET", "/v1/agent/health/service/id/{*id}", AnyToken),
+    ("GET", "/v1/agent/health/service/name/{*name}", AnyToken),
     ("GET", "/v1/agent/host", AnyToken),
     ("GET", "/v1/agent/members", AnyToken),
     ("GET", "/v1/agent/self", AnyToken),
-    ("GET", "/v1/agent/service/{id}", AnyToken),
+    ("GET", "/v1/agent/service/{*id}", AnyToken),
     ("GET", "/v1/agent/services", AnyToken),
     ("GET", "/v1/catalog/connect/{*name}", AnyToken),
     ("GET", "/v1/catalog/datacenters", AnyToken),
@@ -55,7 +57,9 @@ const RULES: &[Rule] = &[
     ("PUT", "/v1/agent/check/register", AnyPattern(Service)),
     ("PUT", "/v1/agent/check/update/{*id}", AnyPattern(Service)),
     ("PUT", "/v1/agent/check/warn/{*id}", AnyPattern(Service)),
+    ("PUT", "/v1/agent/service/deregister/", AnyPattern(Service)),
     ("PUT", "/v1/agent/service/deregister/{*id}", AnyPattern(Service)),
+    ("PUT", "/v1/agent/service/maintenance/", AnyPattern(Service)),
     ("PUT", "/v1/agent/service/maintenance/{*id}", AnyPattern(Service)),
     ("PUT", "/v1/agent/service/register", AnyPattern(Service)),
     ("GET", "/v1/kv", AnyPattern(ReadValue)),
@@ -65,6 +69,7 @@ const RULES: &[Rule] = &[
     ("PUT DELETE", "/v1/kv/", AnyPattern(Value)),
     ("PUT DELETE", "/v1/kv/{*key}", AnyPattern(Value)),
     ("PUT", "/v1/agent/maintenance", RpcAuth),
+    ("PUT", "/v1/agent/reload", RpcAuth),
 ];
 
 /// Refuses a request whose token lacks the right for its route. A route without a rule needs `rpc_auth`.

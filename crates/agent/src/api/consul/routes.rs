@@ -13,7 +13,7 @@ use axum::{Extension, Router};
 use super::error::{ApiError, ApiResult, not_found};
 use super::path::redirect_to_clean;
 use super::request::{Context, Operation};
-use super::{Api, agent, consistency, kv, query, refusals, register, rights, source, status};
+use super::{Api, agent, consistency, kv, local, query, refusals, register, rights, source, status};
 use crate::api::http::connection::Client;
 use crate::api::http::routes::{URL_MAX, authorize, forbid_caching_and_sniffing, logged, url_too_long};
 
@@ -29,6 +29,7 @@ pub(super) fn router(api: Arc<Api>) -> Router {
         .merge(source::coordinate_routes())
         .merge(source::empty_routes())
         .merge(agent::routes())
+        .merge(local::routes())
         .merge(register::routes())
         .merge(status::routes())
         .merge(kv::routes())

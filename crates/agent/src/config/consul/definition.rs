@@ -70,14 +70,6 @@ impl ConsulService {
         }
     }
 
-    /// Adds a check, or replaces the one with its ID.
-    pub(crate) fn set_check(&mut self, check: ConsulCheck) {
-        match self.checks.iter_mut().find(|other| other.id == check.id) {
-            Some(other) => *other = check,
-            None => self.checks.push(check),
-        }
-    }
-
     /// Adds the checks of an earlier definition whose IDs this one lacks.
     pub(crate) fn keep_checks_of(&mut self, earlier: &Self) {
         for check in &earlier.checks {

@@ -1,6 +1,8 @@
-//! The services of `services` and of `consul_config_dir`. An invalid one is reported and left out.
+//! The services of `services` and of `consul_config_dir`, and Consul's checks of the node.
+//! An invalid one is reported and left out.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::fmt::Display;
 use std::path::Path;
 
@@ -10,16 +12,21 @@ use serfdom_client::remote::services::ServiceSettings;
 use crate::checks::service::Origin;
 use crate::checks::{Check, all_failing};
 use crate::config::collector::Collector;
+use crate::config::consul::check::ConsulCheck;
+use crate::config::consul::definition::ConsulService;
 use crate::config::consul::directory;
 use crate::config::diagnostic::{Kind, Location};
-use crate::config::service::admission::{CheckIds, all_passing, allow_services, check_node, check_size};
+use crate::config::service::admission::{
+    CheckIds, all_passing, allow_services, check_names, check_node, check_size,
+};
 use crate::config::service::{Definition, Written};
 
-/// Where a service is written.
+/// Where a service or a check of the node is written.
 enum Place {
     /// An item of `services`, such as `services[0]`.
     Key(String),
     ConsulFile(Location),
+    NodeCheck(Location),
 }
 
 pub(super) fn evaluate(
@@ -27,7 +34,13 @@ pub(super) fn evaluate(
     node_checks: &[Check],
     node: &serf::Config,
 ) -> Vec<Definition> {
-    let written = written(collector);
+    let consul_dir: String = collector.values().get("consul_config_dir");
+    let files = if consul_dir.is_empty() {
+        directory::Definitions::default()
+    } else {
+        directory::read(collector, Path::new(&consul_dir))
+    };
+    let written = written(collector, files.services);
 
     let mut services = Vec::new();
     let mut places = Vec::new();
@@ -55,6 +68,12 @@ pub(super) fn evaluate(
             places.push(place);
         }
     }
+
+    let of_node = node_definition(collector, files.node_checks, &check_ids, node_checks);
+    if let Some((place, definition)) = &of_node {
+        services.push(definition.clone());
+        places.push(place);
+    }
     let Some(first) = places.first() else { return services };
 
     let has_room = allow_services(&node.announced_tags(&node.tags), &all_failing(node_checks));
@@ -68,23 +87,46 @@ pub(super) fn evaluate(
     services
 }
 
-fn written(collector: &mut Collector) -> Vec<(Place, Written)> {
+/// The node with its valid checks, and the place of the last one. `None` without any.
+fn node_definition(
+    collector: &mut Collector,
+    written: Vec<(Location, ConsulCheck)>,
+    of_services: &CheckIds,
+    native: &[Check],
+) -> Option<(Place, Definition)> {
+    let define = |checks: &[ConsulCheck]| -> Result<Definition, Box<dyn Error>> {
+        let definition = Definition::of_node(checks.to_vec())?;
+        of_services.check(&definition)?;
+        check_names(&definition, &all_passing(native))?;
+        Ok(definition)
+    };
+
+    let mut node = None;
+    let mut valid = Vec::new();
+    for (location, check) in written {
+        let place = Place::NodeCheck(location);
+        valid.push(check);
+        match define(&valid) {
+            Ok(definition) => node = Some((place, definition)),
+            Err(problem) => {
+                place.reject(collector, problem);
+                valid.pop();
+            }
+        }
+    }
+    node
+}
+
+fn written(collector: &Collector, of_files: Vec<(Location, ConsulService)>) -> Vec<(Place, Written)> {
     let services: Vec<ServiceSettings> = collector.values().get("services");
-    let consul_dir: String = collector.values().get("consul_config_dir");
 
     let mut written = Vec::new();
     for (index, service) in services.into_iter().enumerate() {
         written.push((Place::Key(format!("services[{index}]")), Written::Native(service)));
     }
 
-    if !consul_dir.is_empty() {
-        let files = directory::read(collector, Path::new(&consul_dir));
-        for (location, _) in files.node_checks {
-            collector.report_source(Kind::Value, &location, "a check of the node is not supported", "");
-        }
-        for (location, service) in files.services {
-            written.push((Place::ConsulFile(location), Written::Consul(service)));
-        }
+    for (location, service) in of_files {
+        written.push((Place::ConsulFile(location), Written::Consul(service)));
     }
     written
 }
@@ -95,15 +137,18 @@ impl Place {
             Self::Key(key) => {
                 collector.values().location(key).map_or_else(|| key.clone(), ToString::to_string)
             }
-            Self::ConsulFile(location) => location.to_string(),
+            Self::ConsulFile(location) | Self::NodeCheck(location) => location.to_string(),
         }
     }
 
     fn reject(&self, collector: &mut Collector, problem: impl Display) {
-        let text = format!("Invalid service: {problem}");
+        let subject = if matches!(self, Self::NodeCheck(_)) { "check of the node" } else { "service" };
+        let text = format!("Invalid {subject}: {problem}");
         match self {
             Self::Key(key) => collector.reject(key, text, ""),
-            Self::ConsulFile(location) => collector.report_source(Kind::Value, location, text, ""),
+            Self::ConsulFile(location) | Self::NodeCheck(location) => {
+                collector.report_source(Kind::Value, location, text, "")
+            }
         }
     }
 }

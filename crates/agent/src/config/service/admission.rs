@@ -7,11 +7,11 @@ use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
 use serfdom::proto::serf::{META_MAX, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 use serfdom_proto::wire::tags::encode_pairs;
 
-use super::Definition;
+use super::{Definition, NODE_ID, owner_name};
 use crate::checks::Check;
 use crate::checks::service::ServiceCheck;
 use crate::model::health::with_failing;
-use crate::model::service::announcement::{node_records, part_of, service_record};
+use crate::model::service::announcement::{checks_record, node_records, part_of, service_record};
 use crate::model::service::{CheckResult, Service};
 use crate::support::text::logged_name;
 
@@ -30,7 +30,8 @@ pub(crate) enum AdmissionError {
     )]
     LongTags,
     #[error(
-        "a check of the service '{service}' has the ID '{}' too; set another one",
+        "a check of {} has the ID '{}' too; set another one",
+        owner_name(.service),
         logged_name(.check.as_bytes())
     )]
     CheckIdTaken { service: String, check: String },
@@ -52,6 +53,11 @@ pub(crate) enum TooLarge {
          is {MEMBER_STATE_BYTES_MAX}; give it another ID, shorten tags and metadata, or remove services"
     )]
     Part { id: String, bytes: usize },
+    #[error(
+        "the checks of the node and the services that share their part of the member state would take {0} bytes, and \
+         the limit is {MEMBER_STATE_BYTES_MAX}; shorten their notes, or remove checks"
+    )]
+    NodeChecks(usize),
 }
 
 /// The room that services take in the member state, in each state of their checks and drains.
@@ -69,6 +75,12 @@ pub(crate) struct CheckIds {
     owners: BTreeMap<String, BTreeSet<(String, bool)>>,
 }
 
+/// The ID of a check, and the ID of the service that has it already.
+pub(crate) struct Conflict<'a> {
+    pub(crate) service: &'a str,
+    pub(crate) check: &'a str,
+}
+
 /// Checks that a node can announce services. `has_room` is the result of [`allow_services`].
 pub(crate) fn check_node(protocol: u8, has_room: bool) -> Result<(), AdmissionError> {
     if protocol == PROTOCOL_VERSION_MIN {
@@ -81,6 +93,19 @@ pub(crate) fn check_node(protocol: u8, has_room: bool) -> Result<(), AdmissionEr
 pub(crate) fn allow_services(tags: &Tags, checks: &str) -> bool {
     let fit = |tags: &Tags| encode_pairs(PROTOCOL_VERSION_MAX, tags.iter()).len() <= TAGS_MAX;
     fit(tags) && fit(&with_failing(tags, checks))
+}
+
+/// Checks that none of Consul's checks of the node has the name of one of the setting `checks`. They share one list.
+pub(crate) fn check_names(
+    definition: &Definition,
+    node_checks: &[CheckResult],
+) -> Result<(), AdmissionError> {
+    if definition.is_node()
+        && let Some(id) = definition.check_ids.iter().find(|id| node_checks.iter().any(|it| it.name == **id))
+    {
+        return Err(AdmissionError::CheckIdTaken { service: NODE_ID.to_owned(), check: id.clone() });
+    }
+    Ok(())
 }
 
 impl CheckIds {
@@ -106,19 +131,28 @@ impl CheckIds {
         self.owners.get(check)?.first().map(|(service, _)| service.as_str())
     }
 
-    /// Checks that a service shares no ID of a check with another one, if one of them reserves it.
-    pub(crate) fn check(&self, definition: &Definition) -> Result<(), AdmissionError> {
+    /// The IDs of checks that a service shares with another one although one of them reserves it, each with that service.
+    pub(crate) fn conflicts<'a>(&'a self, definition: &'a Definition) -> Vec<Conflict<'a>> {
+        let mut conflicts = Vec::new();
         for check in &definition.check_ids {
             for (service, reserves) in self.owners.get(check).into_iter().flatten() {
                 if service != definition.id() && (*reserves || definition.reserves_check_ids) {
-                    return Err(AdmissionError::CheckIdTaken {
-                        service: service.clone(),
-                        check: check.clone(),
-                    });
+                    conflicts.push(Conflict { service, check });
                 }
             }
         }
-        Ok(())
+        conflicts
+    }
+
+    /// Checks that a service has no [conflicts](Self::conflicts).
+    pub(crate) fn check(&self, definition: &Definition) -> Result<(), AdmissionError> {
+        self.conflicts(definition).first().map_or(Ok(()), |conflict| Err(conflict.error()))
+    }
+}
+
+impl Conflict<'_> {
+    pub(crate) fn error(&self) -> AdmissionError {
+        AdmissionError::CheckIdTaken { service: self.service.to_owned(), check: self.check.to_owned() }
     }
 }
 
@@ -126,13 +160,13 @@ impl Room {
     pub(crate) fn add(&mut self, definition: &Definition) {
         let (part, bytes) = need_of(definition);
         *self.parts.entry(part).or_default() += bytes;
-        self.services += 1;
+        self.services += usize::from(!definition.is_node());
     }
 
     pub(crate) fn remove(&mut self, definition: &Definition) {
         let (part, bytes) = need_of(definition);
         *self.parts.entry(part).or_default() -= bytes;
-        self.services -= 1;
+        self.services -= usize::from(!definition.is_node());
     }
 
     /// Checks that a service fits, in place of the one with its ID.
@@ -142,11 +176,11 @@ impl Room {
         replaced: Option<&Definition>,
         node_checks: &[CheckResult],
     ) -> Result<(), TooLarge> {
-        if replaced.is_none() && self.services >= SERVICES_MAX {
+        if replaced.is_none() && !definition.is_node() && self.services >= SERVICES_MAX {
             return Err(TooLarge::Count);
         }
         let (part, own) = need_of(definition);
-        if own > MEMBER_STATE_BYTES_MAX {
+        if own > MEMBER_STATE_BYTES_MAX && !definition.is_node() {
             return Err(TooLarge::Service(own));
         }
 
@@ -160,10 +194,13 @@ impl Room {
             }
         }
 
-        if bytes > MEMBER_STATE_BYTES_MAX {
-            return Err(TooLarge::Part { id: definition.id().to_owned(), bytes });
+        if bytes <= MEMBER_STATE_BYTES_MAX {
+            Ok(())
+        } else if definition.is_node() {
+            Err(TooLarge::NodeChecks(bytes))
+        } else {
+            Err(TooLarge::Part { id: definition.id().to_owned(), bytes })
         }
-        Ok(())
     }
 }
 
@@ -175,7 +212,11 @@ fn need_of(definition: &Definition) -> (u8, usize) {
     let checks = definition.checks.iter().map(result).collect();
 
     let service = Service { checks, is_drained: true, ..definition.service.clone() };
-    let (key, record) = service_record(definition.id(), Some(service));
+    let (key, record) = if definition.is_node() {
+        checks_record(service.checks.into(), true)
+    } else {
+        service_record(definition.id(), Some(service))
+    };
     (part_of(&key), key.len() + record.map_or(0, |record| record.len()))
 }
 

@@ -22,7 +22,7 @@ pub(super) enum Action {
 /// Identifies a check on this node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CheckKey {
-    /// The ID of its service. `None` for a check of the node.
+    /// The ID of its definition. `None` for one of the setting `checks`.
     pub(super) service: Option<String>,
     pub(super) name: String,
 }
@@ -69,6 +69,8 @@ pub(super) struct Effects {
     pub(super) announcement: Change,
     /// The IDs of the services whose announcement has changed.
     pub(super) unannounced: BTreeSet<String>,
+    /// The IDs of the services in which only the output of one of Consul's checks has changed.
+    pub(super) new_outputs: BTreeSet<String>,
     /// The IDs of the services whose stored state may have changed.
     pub(super) unsaved: BTreeSet<String>,
     /// Whether a `ttl` has begun anew, by a report or with a new check.

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use serfdom::proto::serf::TagsTooLong;
 
-use crate::config::service::InvalidDefinition;
 use crate::config::service::admission::{AdmissionError, TooLarge};
+use crate::config::service::{InvalidDefinition, owner_name};
 use crate::model::tokens::Refusal;
 use crate::support::files::FileError;
 use crate::support::text::{list, logged_name, printable};
@@ -91,6 +91,9 @@ pub(crate) enum InvalidChange {
         "the service '{0}' is not registered through Consul's API; register it again with all its checks"
     )]
     OtherFormat(String),
+    /// The check with this ID comes from a file.
+    #[error("the check '{0}' is in the configuration; change it there and reload the agent")]
+    ConfiguredCheck(String),
 }
 
 /// A configuration is valid, but the running node has no room for its services, their IDs, or its tags.
@@ -100,8 +103,10 @@ pub(crate) enum NoRoomAfterReload {
     Node(#[from] AdmissionError),
     #[error("with {registered} registered by clients, {source}")]
     Size { registered: usize, source: TooLarge },
-    #[error("the service '{id}' conflicts with one that a client has registered: {source}")]
+    #[error("{} conflicts with a service that a client has registered: {source}", owner_name(.id))]
     CheckId { id: String, source: AdmissionError },
+    #[error("{}, with the checks that clients have added: {source}", owner_name(.id))]
+    AddedChecks { id: String, source: InvalidDefinition },
     #[error("with the tags that clients have set: {0}")]
     Tags(TagsError),
 }

@@ -24,6 +24,7 @@ use crate::checks::service::{Origin, ServiceCheck};
 use crate::config::reload::Plan;
 use crate::config::service::{Definition, Written};
 use crate::config::{Config, ServiceSettings};
+use crate::model::catalog::Catalog;
 use crate::model::health::{DRAINED, DRAINED_TAG};
 use crate::model::service::Service;
 use crate::model::service::announcement::Announcement;
@@ -35,7 +36,7 @@ const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The tags, drains, services and checks of this node. Clones share them.
 ///
-/// When a call returns, the node announces its change. Only a new text for the error of a check that fails already
+/// When a call returns, the node announces its change. Only a new text for a check whose status stays
 /// follows later. A call that is dropped after its first poll makes its change all the same, unless the disk
 /// hangs and its queue is full.
 #[derive(Clone)]
@@ -99,6 +100,16 @@ impl LocalNode {
         self.shared.read(|local| local.services().checks_in_service())
     }
 
+    /// Changes whenever the node has announced its services or its tags.
+    pub(crate) fn announcements(&self) -> watch::Receiver<()> {
+        self.shared.announcements.subscribe()
+    }
+
+    /// Whether an alias check has its target on another node.
+    pub(crate) fn has_remote_aliases(&self) -> bool {
+        self.shared.read(Local::has_remote_aliases)
+    }
+
     // Tags
 
     /// Deletes and then sets tags. Tags that are too long, or that the tags file does not take, change nothing.
@@ -132,7 +143,7 @@ impl LocalNode {
         let token = self.token.clone();
         let checked = move |services: &Services| -> Result<Definition, RegistryError> {
             let definition = define(services)?;
-            services.check_right(token.as_deref(), definition.id())?;
+            services.check_rights(token.as_deref(), &definition)?;
             Ok(definition)
         };
         self.request_services(|local, now| Ok(local.register(Box::new(checked), now))).await
@@ -194,6 +205,11 @@ impl LocalNode {
     }
 
     // The agent
+
+    /// Gives the alias checks the statuses of their targets on other nodes.
+    pub(crate) fn update_remote_aliases(&self, catalog: &Catalog) {
+        self.shared.change(|local, now| local.update_remote_aliases(catalog, now));
+    }
 
     /// Waits until no check fails only for lack of a result, and the member state has the results.
     pub(crate) fn first_results(&self) -> impl Future<Output = ()> + use<> {

@@ -13,8 +13,9 @@ use serfdom::Tags;
 use crate::checks::service::Origin;
 use crate::checks::state::HandedState;
 use crate::config::ServiceSettings;
+use crate::config::consul::check::ConsulCheck;
 use crate::config::consul::definition::ConsulService;
-use crate::config::service::{Definition, Written};
+use crate::config::service::{Definition, NODE_ID, Written};
 use crate::model::service::placement::Layout;
 
 /// The tags, drains, services and check states of a node. It has the definitions of checks, which may be secret.
@@ -68,6 +69,9 @@ pub(super) struct HandedService {
     definition: Value,
     /// Whether the definition has Consul's format.
     is_consul: bool,
+    /// The checks that clients have added. They are decoded later too.
+    #[debug(skip)]
+    added_checks: Vec<Value>,
     pub(super) is_registered: bool,
     pub(super) is_drained: bool,
     pub(super) drain_reason: String,
@@ -96,6 +100,7 @@ impl HandedService {
         Self {
             definition: written.unwrap_or_default(),
             is_consul,
+            added_checks: definition.added.iter().flat_map(serde_json::to_value).collect(),
             is_registered: definition.origin == Origin::Client,
             ..Self::default()
         }
@@ -111,6 +116,17 @@ impl HandedService {
         let written = written.map_err(|error| error.to_string())?;
 
         let origin = if self.is_registered { Origin::Client } else { Origin::Configuration };
-        Definition::new(written, origin).map_err(|error| error.to_string())
+        let definition = match written {
+            Written::Consul(node) if node.id == NODE_ID => Definition::of_node(node.checks),
+            written => Definition::new(written, origin),
+        };
+
+        let added = self.added_checks()?;
+        definition.and_then(|definition| definition.with_added(added)).map_err(|error| error.to_string())
+    }
+
+    pub(super) fn added_checks(&self) -> Result<Vec<ConsulCheck>, String> {
+        let decode = |check: &Value| ConsulCheck::deserialize(check).map_err(|error| error.to_string());
+        self.added_checks.iter().map(decode).collect()
     }
 }

@@ -1,5 +1,9 @@
 //! The services of this node: those of the configuration, and those that clients register.
+//!
+//! While the node has checks in Consul's format, it has an entry too, with the ID [`NODE_ID`].
 
+mod aliases;
+mod client_checks;
 mod entry;
 mod restart;
 mod table;
@@ -22,8 +26,8 @@ use crate::checks::Check;
 use crate::checks::outcome::Outcome;
 use crate::checks::service::{Origin, ServiceCheck, public_line, public_reason};
 use crate::checks::state::log_result;
-use crate::config::service::admission::AdmissionError;
-use crate::config::service::{Definition, Written};
+use crate::config::service::admission::{AdmissionError, check_names};
+use crate::config::service::{Definition, NODE_ID, Written, owner_name};
 use crate::model::service::{CheckResult, CheckStatus, Service};
 use crate::model::tokens::{Need, Refusal, Right, Token};
 use crate::support::text::logged_name;
@@ -56,6 +60,7 @@ impl Services {
 
     // Reading
 
+    /// Whether the node has neither services nor checks in Consul's format.
     pub(super) fn is_empty(&self) -> bool {
         self.entries.len() == 0
     }
@@ -77,12 +82,20 @@ impl Services {
 
     /// Checks that a token has the right for the service with this ID. A free ID needs no right, and `None` has all.
     pub(super) fn check_right(&self, token: Option<&Token>, id: &str) -> Result<(), Refusal> {
-        let (Some(token), Some(entry)) = (token, self.entries.get(id)) else { return Ok(()) };
+        let Some(token) = token else { return Ok(()) };
+        // A check of the node takes all services out.
+        if id == NODE_ID {
+            return token.check(Need::RpcAuth);
+        }
+
+        let Some(entry) = self.entries.get(id) else { return Ok(()) };
         token.check(Need::Name(Right::Service, entry.definition.service.name.as_str()))
     }
 
+    /// The entry of a service, and never that of the node.
     fn entry(&self, id: &str) -> Result<&Entry, RegistryError> {
-        self.entries.get(id).ok_or_else(|| RegistryError::Unknown(id.to_owned()))
+        let service = self.entries.get(id).filter(|entry| !entry.definition.is_node());
+        service.ok_or_else(|| RegistryError::Unknown(id.to_owned()))
     }
 
     /// The ID of the service that has this one of [`Definition::check_ids`], and the position of the check.
@@ -99,11 +112,16 @@ impl Services {
 
     /// A service as other members see it.
     pub(crate) fn announced(&self, id: &str) -> Option<Service> {
-        self.entries.get(id).map(Entry::announced)
+        self.entry(id).ok().map(Entry::announced)
     }
 
     pub(super) fn all_announced(&self) -> impl Iterator<Item = Service> {
-        self.entries.iter().map(Entry::announced)
+        self.entries.iter().filter(|entry| !entry.definition.is_node()).map(Entry::announced)
+    }
+
+    /// The results of Consul's checks of the node.
+    pub(super) fn node_results(&self) -> Vec<CheckResult> {
+        self.entries.get(NODE_ID).map(|node| node.announced().checks.into()).unwrap_or_default()
     }
 
     /// The checks of the services that are neither drained nor failing, each with the ID of its service.
@@ -130,7 +148,10 @@ impl Services {
     pub(super) fn pending(&self) -> impl Iterator<Item = String> {
         self.entries.undecided().flat_map(|entry| {
             let pending = entry.checks.iter().filter(|running| !running.state.is_decided());
-            pending.map(|running| format!("{}/{}", entry.definition.id(), running.check.name))
+            pending.map(|running| match entry.definition.id() {
+                NODE_ID => running.check.name.clone(),
+                id => format!("{id}/{}", running.check.name),
+            })
         })
     }
 
@@ -144,17 +165,24 @@ impl Services {
         registered.map(|entry| &entry.definition).filter(move |kept| !taken.contains(kept.id()))
     }
 
-    /// Checks that the ID of a registration is free or registered, and that the member state has room.
-    pub(super) fn check_registration(
+    /// Checks that a client may use the IDs of a definition, and that the member state has room. Returns what to register.
+    pub(super) fn admit(
         &self,
-        definition: &Definition,
+        mut definition: Definition,
         node_checks: &[CheckResult],
-    ) -> Result<(), RegistryError> {
-        let id = definition.id();
-        if self.entries.get(id).is_some_and(|entry| !entry.is_registered()) {
-            return Err(RegistryError::Configured(id.to_owned()));
+    ) -> Result<Definition, RegistryError> {
+        let id = definition.id().to_owned();
+        if definition.origin == Origin::Configuration {
+            // A reload may have changed it while its added checks were being stored.
+            definition = self.configured(&id)?.with_added(definition.added)?;
+        } else if self.entries.get(&id).is_some_and(|entry| !entry.is_registered()) {
+            return Err(RegistryError::Configured(id));
         }
-        Ok(self.entries.admit(definition, node_checks)?)
+
+        self.check_moves(&definition)?;
+        check_names(&definition, node_checks)?;
+        self.entries.check_room(&definition, node_checks).map_err(AdmissionError::from)?;
+        Ok(definition)
     }
 
     // Services
@@ -164,7 +192,9 @@ impl Services {
         let listed: BTreeSet<&str> = definitions.iter().map(Definition::id).collect();
         for id in self.ids(|entry| !entry.is_registered() && !listed.contains(entry.definition.id())) {
             self.remove(&id);
-            log::info!(target: "agent", "removed service '{id}': it is not in the configuration");
+            if id != NODE_ID {
+                log::info!(target: "agent", "removed service '{id}': it is not in the configuration");
+            }
         }
 
         for definition in definitions {
@@ -217,6 +247,11 @@ impl Services {
                 }
             }
 
+            let added = Ok(service.added_checks.clone());
+            if let Some(definition) = self.with_earlier_checks(id, added, node, node_checks) {
+                self.insert(definition, now);
+            }
+
             if self.entries.change(id, |entry| entry.restore(service)).is_some() {
                 self.update_metrics(id);
                 if service.is_drained {
@@ -247,16 +282,22 @@ impl Services {
         Ok(())
     }
 
-    /// Adds or replaces a service that [`Self::check_registration`] has accepted.
+    /// Adds or replaces a service that [`Self::admit`] has accepted.
     pub(super) fn register(&mut self, definition: Definition, now: Instant) {
         let id = definition.id().to_owned();
         if !self.has(&definition) {
             let (name, port) = (&definition.service.name, definition.service.port);
-            log::info!(target: "agent", "registered service '{id}': name={name} port={port}");
-            self.insert(definition, now);
+            if definition.origin == Origin::Client {
+                log::info!(target: "agent", "registered service '{id}': name={name} port={port}");
+            } else {
+                let count = definition.added.len();
+                log::info!(target: "agent", "changed the registered checks of {}: count={count}", owner_name(&id));
+            }
+            self.insert_and_move_checks(definition, now);
         }
 
-        for index in 0..self.entries[&id].checks.len() {
+        let registered = self.entries.get(&id).filter(|entry| entry.is_registered());
+        for index in 0..registered.map_or(0, |entry| entry.checks.len()) {
             if self.entries[&id].checks[index].passes_at_registration() {
                 self.record(&id, index, Ok(()).into(), now);
             }
@@ -303,6 +344,10 @@ impl Services {
     }
 
     fn insert(&mut self, definition: Definition, now: Instant) {
+        if definition.is_node() && definition.checks.is_empty() {
+            return self.remove(NODE_ID);
+        }
+
         let previous = self.entries.remove(definition.id());
         self.insert_after(definition, previous, now);
     }
@@ -418,6 +463,7 @@ impl Services {
     fn record(&mut self, id: &str, index: usize, outcome: Outcome, now: Instant) {
         let Some(running) = self.entries.get(id).map(|entry| &entry.checks[index]) else { return };
         let (name, has_ttl) = (running.check.name.clone(), running.ttl().is_some());
+        let is_consul = running.check.details.is_some();
 
         let before = running.state.result(&name);
         let has_changed =
@@ -428,17 +474,22 @@ impl Services {
         if has_changed && has_ttl {
             self.effects.save_service(id);
         }
-        if after != before {
+        // The first reason of a failure is no heartbeat.
+        let lacks_reason = before.is_pending() || (before.is_failing && before.error.is_empty());
+        if after != before && is_consul && !has_changed && !lacks_reason {
+            self.effects.new_outputs.insert(id.to_owned());
+        } else if after != before {
             self.effects.announce_service(id, if has_changed { Change::Status } else { Change::Text });
         }
 
         let is_warning = outcome.status == CheckStatus::Warning;
         let reason = if outcome.output.is_empty() { "no reason is given" } else { &outcome.output };
         let result = Outcome::new(outcome.status, reason).into_result();
+        let owner = if id == NODE_ID { String::new() } else { format!(" of service '{id}'") };
         if is_warning && has_changed {
-            log::warn!(target: "agent", "check '{name}' of service '{id}' warns: {reason}");
+            log::warn!(target: "agent", "check '{name}'{owner} warns: {reason}");
         } else {
-            log_result(format_args!("check '{name}' of service '{id}'"), &result, has_changed);
+            log_result(format_args!("check '{name}'{owner}"), &result, has_changed);
         }
         self.telemetry.count(|agent| {
             agent
@@ -455,7 +506,7 @@ impl Services {
         let is_kept = |name: &str| checks.iter().any(|running| running.check.name == name);
 
         self.telemetry.count(|agent| {
-            agent.services = self.entries.len() as u64;
+            agent.services = self.entries.len() as u64 - u64::from(self.entries.get(NODE_ID).is_some());
             // No ID has a zero byte, so this is the first key of any later service.
             let own = (id.to_owned(), String::new())..(format!("{id}\0"), String::new());
             agent.service_checks.extract_if(own, |(_, name), _| !is_kept(name)).for_each(drop);

@@ -14,6 +14,8 @@ pub(super) struct Shared {
     changed: Notify,
     /// Whether no check fails only for lack of a result.
     has_results: watch::Sender<bool>,
+    /// Changes after each write of the member state or of the tags.
+    pub(super) announcements: watch::Sender<()>,
 }
 
 /// The result of [`Shared::poll`].
@@ -26,7 +28,12 @@ pub(super) struct Work {
 impl Shared {
     pub(super) fn new(local: Local) -> Self {
         let has_results = watch::Sender::new(local.pending().next().is_none());
-        Self { local: Mutex::new(local), changed: Notify::new(), has_results }
+        Self {
+            local: Mutex::new(local),
+            changed: Notify::new(),
+            has_results,
+            announcements: watch::Sender::new(()),
+        }
     }
 
     pub(super) fn read<T>(&self, read: impl FnOnce(&Local) -> T) -> T {

@@ -12,6 +12,7 @@ mod tag_changes;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,11 +40,13 @@ use crate::checks::service::public_reason;
 use crate::checks::{Check, all_failing};
 use crate::config::Config;
 use crate::config::reload::Plan;
-use crate::config::service::Definition;
 use crate::config::service::admission::{
     AdmissionError, CheckIds, all_passing, allow_services, check_node, check_size,
 };
+use crate::config::service::{Definition, NODE_ID};
 use crate::history::History;
+use crate::model::catalog::Catalog;
+use crate::model::service::CheckResult;
 use crate::model::service::announcement::{Announcement, Records, node_records, service_record};
 use crate::model::service::placement::{Layout, PartChange, place_first};
 use crate::telemetry::Telemetry;
@@ -51,10 +54,15 @@ use crate::telemetry::Telemetry;
 /// The delay of a change of only an error's text, which is gossiped to all members, and of a write that has failed.
 pub(super) const DELAY: Duration = Duration::from_secs(5);
 
+/// The delay of a change of only the output of one of Consul's checks, as in Consul. A heartbeat often has the time in it.
+const OUTPUT_DELAY: Duration = Duration::from_secs(300);
+
 /// Minimum time between two writes of the time of the last report.
 const LAST_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Local {
+    /// The name of the node.
+    name: String,
     phase: Phase,
     created_at: Instant,
     /// Where the last agent had its records.
@@ -74,6 +82,13 @@ pub(super) struct Local {
     storing_services: StoringServices,
     unsaved: Backlog,
     unannounced: Backlog,
+    /// The IDs of the services with a new output. The writes for other services leave them out until `outputs_due`.
+    new_outputs: BTreeSet<String>,
+    outputs_due: Option<Instant>,
+    /// Consul's checks of the node, without the outputs that are not due.
+    announced_checks: Vec<CheckResult>,
+    /// Whether the drain of the node has changed since the last update of the alias checks.
+    are_aliases_outdated: bool,
     schedule: Schedule,
     /// The earliest time for the next write of the time of the last report.
     next_report_write: Instant,
@@ -117,6 +132,7 @@ impl Local {
     ) -> Self {
         let Restored { files, tags, stored, report_age, handover } = restored;
         let mut local = Self {
+            name: config.settings.node_name.clone(),
             phase: Phase::Starting,
             created_at: now,
             first_layout: Layout::default(),
@@ -132,6 +148,10 @@ impl Local {
             storing_services: StoringServices::default(),
             unsaved: Backlog::default(),
             unannounced: Backlog::default(),
+            new_outputs: BTreeSet::new(),
+            outputs_due: None,
+            announced_checks: Vec::new(),
+            are_aliases_outdated: false,
             schedule: Schedule::new(files),
             next_report_write: now,
             replies: Replies::default(),
@@ -165,8 +185,7 @@ impl Local {
             return Vec::new();
         }
 
-        let mut records =
-            node_records(self.node_checks.results(), &self.drain_reason, !self.services.is_empty());
+        let mut records = node_records(self.node_results(), &self.drain_reason, !self.services.is_empty());
         for service in self.services.all_announced() {
             let id = service.id.clone();
             records.extend([service_record(&id, Some(service))]);
@@ -208,9 +227,18 @@ impl Local {
     pub(super) fn announcement(&self) -> Announcement {
         Announcement {
             services: self.services.all_announced().map(Arc::new).collect(),
-            node_checks: self.node_checks.results(),
+            node_checks: self.node_results(),
             drain_reason: self.drain_reason.clone(),
         }
+    }
+
+    /// The results of the node's checks in both formats.
+    fn node_results(&self) -> Vec<CheckResult> {
+        [self.node_checks.results(), self.services.node_results()].concat()
+    }
+
+    pub(super) fn has_remote_aliases(&self) -> bool {
+        self.services.has_remote_aliases(&self.name)
     }
 
     /// The checks that fail only for lack of a result. Those of services are named `ID/NAME`.
@@ -229,6 +257,17 @@ impl Local {
             Some(id) => self.services.record_attempt(id, check, outcome, now),
             None => self.node_checks.record_attempt(check, &outcome.into_result(), now),
         }
+
+        // No poll precedes the first member state, which needs the alias checks.
+        if self.phase == Phase::Starting {
+            self.take_effects(now);
+        }
+    }
+
+    pub(super) fn update_remote_aliases(&mut self, catalog: &Catalog, now: Instant) {
+        if self.phase == Phase::Running {
+            self.services.update_remote_aliases(&self.name, catalog, now);
+        }
     }
 
     /// Checks that the node has room for the services of a reload, together with the registered ones.
@@ -245,6 +284,7 @@ impl Local {
         tags: &Tags,
         protocol: u8,
     ) -> Result<(), NoRoomAfterReload> {
+        let configured = &self.services.with_added_checks(configured, &all_passing(checks))?;
         let registered: Vec<&Definition> = self.services.kept_by(configured).collect();
         if configured.is_empty() && registered.is_empty() {
             return Ok(());
@@ -276,7 +316,8 @@ impl Local {
         now: Instant,
     ) -> Result<oneshot::Receiver<TagsResult>, TagsError> {
         let tags = self.tags.reload(plan.tags.clone(), all_failing(&plan.checks));
-        self.services.configure(plan.services.clone(), now);
+        let services = self.services.with_added_checks(&plan.services, &all_passing(&plan.checks));
+        self.services.configure(services.unwrap_or_else(|_| plan.services.clone()), now);
 
         if tags?.changes_drain {
             self.store_drain(false, now);
@@ -304,6 +345,7 @@ impl Local {
         if self.phase == Phase::Running {
             self.services.handle_deadlines(now);
             self.update_failing_tag(now);
+            self.announce_outputs(now);
         }
         self.take_effects(now);
 
@@ -329,8 +371,12 @@ impl Local {
             return None;
         }
 
-        let deadlines =
-            [self.services.next_deadline(), self.node_checks.next_deadline(), self.schedule.next_deadline()];
+        let deadlines = [
+            self.services.next_deadline(),
+            self.node_checks.next_deadline(),
+            self.schedule.next_deadline(),
+            self.outputs_due,
+        ];
         deadlines.into_iter().flatten().min()
     }
 
@@ -394,15 +440,35 @@ impl Local {
         self.reply_after(Reply::to(Client::FailingTag), &[Target::Tags], now);
     }
 
+    fn announce_outputs(&mut self, now: Instant) {
+        if self.outputs_due.take_if(|due| *due <= now).is_some() {
+            self.unannounced.add(mem::take(&mut self.new_outputs));
+            self.schedule.request(Target::MemberState, now);
+        }
+    }
+
     /// A failure does not prevent the drain: a full disk is a reason for one.
     fn store_drain(&mut self, is_drained: bool, now: Instant) {
         self.stores_drain = is_drained;
+        self.are_aliases_outdated = true;
         self.schedule.request(Target::DrainFile, now);
     }
 
-    /// Schedules what the changes of the parts require.
+    /// Updates the alias checks, and schedules what the changes of the parts require.
     fn take_effects(&mut self, now: Instant) {
-        for effects in [self.node_checks.take_effects(), self.services.take_effects()] {
+        let mut all = vec![self.node_checks.take_effects(), self.services.take_effects()];
+        if mem::take(&mut self.are_aliases_outdated) || all.iter().any(|it| it.announcement == Change::Status)
+        {
+            self.services.update_local_aliases(
+                &self.name,
+                self.tags.is_drained(),
+                self.node_checks.results(),
+                now,
+            );
+            all.push(self.services.take_effects());
+        }
+
+        for effects in all {
             match effects.announcement {
                 Change::None => {}
                 Change::Text => self.schedule.request(Target::MemberState, now + DELAY),
@@ -411,9 +477,13 @@ impl Local {
 
             // The new text of a report causes no write, but is part of the next one.
             if self.schedule.has(Target::ServicesFile) {
-                self.unsaved.add(effects.unannounced.iter().cloned());
+                self.unsaved.add(effects.unannounced.union(&effects.new_outputs).cloned());
             }
             self.unannounced.add(effects.unannounced);
+            if !effects.new_outputs.is_empty() {
+                self.new_outputs.extend(effects.new_outputs);
+                self.outputs_due.get_or_insert(now + OUTPUT_DELAY);
+            }
 
             // A check whose status changes often must not keep a full disk busy.
             if !effects.unsaved.is_empty() && self.schedule.has(Target::ServicesFile) {
@@ -448,10 +518,18 @@ impl Local {
     }
 
     fn take_unannounced(&mut self) -> Records {
-        let mut records =
-            node_records(self.node_checks.results(), &self.drain_reason, !self.services.is_empty());
-        let ids = self.unannounced.begin_write().iter();
-        records.extend(ids.map(|id| service_record(id, self.services.announced(id))));
+        let mut records = Records::new();
+        for id in self.unannounced.begin_write() {
+            self.new_outputs.remove(id);
+            if id == NODE_ID {
+                self.announced_checks = self.services.node_results();
+            } else {
+                records.extend([service_record(id, self.services.announced(id))]);
+            }
+        }
+
+        let checks = [self.node_checks.results(), self.announced_checks.clone()].concat();
+        records.extend(node_records(checks, &self.drain_reason, !self.services.is_empty()));
         records
     }
 

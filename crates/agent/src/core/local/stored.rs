@@ -1,6 +1,8 @@
 //! What must survive a restart: the registered services as written, drains and reports. [`Document`] is the format of
 //! `services.json`. A line of `services.log` is a [`Stored`] with the services that have changed.
 
+mod format_1;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::ops::Not;
@@ -10,20 +12,22 @@ use serde::{Deserialize, Serialize};
 
 use super::error::ReadError;
 use crate::checks::outcome::Outcome;
+use crate::checks::service::Origin;
 use crate::config::ServiceSettings;
+use crate::config::consul::check::ConsulCheck;
 use crate::config::consul::definition::ConsulService;
 use crate::config::consul::status::ConsulStatus;
-use crate::config::service::Written;
+use crate::config::service::{Definition, Written};
 use crate::model::service::CheckStatus;
 
-/// The format of both files that this program writes, and the newest that it reads.
-const FORMAT: u32 = 1;
+/// The newest format of both files. It adds keys to format 1, which a document keeps while it has none of them.
+const FORMAT: u32 = 2;
 
 /// The stored state of the node, or a change of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Stored {
-    /// By ID, configured ones too. In a change, an empty one is removed.
+    /// By ID, configured ones too. The node has the empty ID. In a change, an empty service is removed.
     pub(super) services: BTreeMap<String, StoredService>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) node_drain_reason: String,
@@ -38,6 +42,9 @@ pub(super) struct StoredService {
     /// What a client has registered through Consul's API.
     #[serde(skip_serializing_if = "Option::is_none")]
     consul: Option<ConsulService>,
+    /// The checks that clients have added to a configured service or to the node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) added_checks: Vec<ConsulCheck>,
     #[serde(rename = "drained", skip_serializing_if = "Not::not")]
     pub(super) is_drained: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -64,6 +71,8 @@ struct Document {
     registered: Vec<ServiceSettings>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     consul: Vec<ConsulService>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    added_checks: BTreeMap<String, Vec<ConsulCheck>>,
     drained: BTreeSet<String>,
     failing: BTreeMap<String, BTreeMap<String, String>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -112,6 +121,9 @@ impl Stored {
         for written in native.chain(document.consul.into_iter().map(Written::Consul)) {
             stored.service(written.id().to_owned()).set_registration(&written);
         }
+        for (id, checks) in document.added_checks {
+            stored.service(id).added_checks = checks;
+        }
         for id in document.drained {
             stored.service(id).is_drained = true;
         }
@@ -138,6 +150,9 @@ impl Stored {
         for (id, service) in self.services.clone() {
             document.registered.extend(service.registered);
             document.consul.extend(service.consul);
+            if !service.added_checks.is_empty() {
+                document.added_checks.insert(id.clone(), service.added_checks);
+            }
             if !service.failing.is_empty() {
                 document.failing.insert(id.clone(), service.failing);
             }
@@ -150,6 +165,10 @@ impl Stored {
             if service.is_drained {
                 document.drained.insert(id);
             }
+        }
+
+        if document.added_checks.is_empty() && format_1::has_keys_of(&document.registered, &document.consul) {
+            document.format = 1;
         }
         Ok(serde_json::to_string_pretty(&document)? + "\n")
     }
@@ -187,6 +206,14 @@ impl StoredService {
         self.consul.clone().map(Written::Consul).or_else(|| self.registered.clone().map(Written::Native))
     }
 
+    /// Takes what clients have written of a definition.
+    pub(super) fn set_definition(&mut self, definition: &Definition) {
+        if definition.origin == Origin::Client {
+            self.set_registration(&definition.written);
+        }
+        self.added_checks.clone_from(&definition.added);
+    }
+
     pub(super) fn set_registration(&mut self, written: &Written) {
         (self.registered, self.consul) = match written {
             Written::Native(settings) => (Some(settings.clone()), None),
@@ -194,9 +221,12 @@ impl StoredService {
         };
     }
 
-    /// Whether it has a drain or a report.
+    /// Whether it has a drain, a report or an added check.
     pub(super) fn has_state(&self) -> bool {
-        self.is_drained || !self.failing.is_empty() || !self.reports.is_empty()
+        self.is_drained
+            || !self.failing.is_empty()
+            || !self.reports.is_empty()
+            || !self.added_checks.is_empty()
     }
 
     /// The last report for the `ttl` check of this name.

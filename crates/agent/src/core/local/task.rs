@@ -182,6 +182,9 @@ impl Worker {
                         self.shared.change(|local, now| local.stop(now));
                     }
                     self.shared.change(|local, now| local.end_write(target, &result, now));
+                    if matches!(target, Target::MemberState | Target::Tags) {
+                        self.shared.announcements.send_replace(());
+                    }
                 }
             }
         }

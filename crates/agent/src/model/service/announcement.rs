@@ -147,13 +147,19 @@ pub(crate) fn service_key(id: &str) -> String {
     format!("{SERVICE_PREFIX}{id}")
 }
 
-/// The records of the node. Without services it announces its checks only while one fails, so it has no state at rest.
-pub(crate) fn node_records(mut checks: Vec<CheckResult>, drain_reason: &str, has_services: bool) -> Records {
+/// The key and the record of the node's checks. Without services it exists only while one fails, so the node has no
+/// state at rest.
+pub(crate) fn checks_record(mut checks: Vec<CheckResult>, has_services: bool) -> (String, Option<Vec<u8>>) {
     shorten_errors(&mut checks);
     let has_checks = !checks.is_empty() && (has_services || checks.iter().any(|check| check.is_failing));
 
+    (CHECKS_KEY.to_owned(), has_checks.then(|| json(&checks)))
+}
+
+/// The records of the node.
+pub(crate) fn node_records(checks: Vec<CheckResult>, drain_reason: &str, has_services: bool) -> Records {
     Records::from([
-        (CHECKS_KEY.to_owned(), has_checks.then(|| json(&checks))),
+        checks_record(checks, has_services),
         (DRAIN_KEY.to_owned(), (!drain_reason.is_empty()).then(|| json(&drain_reason))),
     ])
 }

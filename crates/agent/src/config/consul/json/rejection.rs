@@ -64,11 +64,6 @@ pub(crate) enum Rejection {
 /// What Consul would accept.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unsupported {
-    #[error(
-        "a client cannot register a check of the whole node; set 'ServiceID', or add the check to 'checks' in the \
-         agent's configuration"
-    )]
-    NodeCheck,
     #[error("Serfdom has no service mesh; remove 'Kind', 'Proxy' and 'Connect' from the service")]
     Mesh,
     #[error("Serfdom cannot run a check with '{0}'; use 'HTTP', 'TCP' or 'TTL'")]

@@ -14,7 +14,7 @@ use crate::config::service::Definition;
 use crate::core::local::error::InvalidChange;
 use crate::core::local::handover::{HandedCheck, HandedService};
 use crate::core::local::stored::StoredService;
-use crate::model::service::{CheckResult, CheckStatus, Service};
+use crate::model::service::{CheckResult, CheckStatus, NO_RESULT, Service};
 
 pub(super) struct Entry {
     pub(super) definition: Definition,
@@ -105,9 +105,7 @@ impl Entry {
     /// What must survive a restart.
     pub(super) fn stored(&self) -> StoredService {
         let mut stored = StoredService::default();
-        if self.is_registered() {
-            stored.set_registration(&self.definition.written);
-        }
+        stored.set_definition(&self.definition);
         stored.is_drained = self.is_drained;
         stored.drain_reason.clone_from(&self.drain_reason);
 
@@ -201,7 +199,8 @@ impl RunningCheck {
             Kind::Attempts { first_status: None, .. } => State::without_result(is_failing),
             Kind::Attempts { first_status: Some(status), .. } => State::initial(status),
             Kind::Reports { first_status, .. } => State::of(&Outcome::new(first_status, "")),
-            Kind::Alias { .. } => State::without_result(true),
+            // A start must not wait for it: the status of another node arrives only after the join.
+            Kind::Alias { .. } => State::of(&Outcome::new(CheckStatus::Failing, NO_RESULT)),
         };
 
         let mut running = Self {
@@ -237,7 +236,11 @@ impl RunningCheck {
         passes && !has_reported_failure
     }
 
-    fn result(&self) -> CheckResult {
+    pub(super) fn is_alias(&self) -> bool {
+        matches!(self.check.kind, Kind::Alias { .. })
+    }
+
+    pub(super) fn result(&self) -> CheckResult {
         CheckResult { details: self.check.details.clone(), ..self.state.result(&self.check.name) }
     }
 
@@ -267,6 +270,9 @@ impl RunningCheck {
 
     /// Prepares a start without a handover. `report_age` is the time since the last report, if it is stored.
     pub(super) fn resume(&mut self, report_age: Option<Duration>, now: Instant) {
+        if self.is_alias() {
+            return;
+        }
         let Some(ttl) = self.ttl() else {
             // The first status was true at the registration, and the service may have died since.
             self.state = State::without_result(true);
@@ -321,10 +327,11 @@ impl RunningCheck {
                 self.state.record_outcome(check, &outcome)
             }
             Kind::Reports { .. } | Kind::Alias { .. } => {
-                let before = self.state.status();
+                let before = self.result();
+                let is_first = self.is_alias() && before.is_pending();
                 self.state = State::of(&outcome);
                 self.expires_at = self.ttl().map(|ttl| now + ttl);
-                outcome.status != before
+                is_first || outcome.status != before.status()
             }
         };
 

@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 use super::entry::Entry;
 use super::{Services, log_omission, log_replacement};
-use crate::config::service::Definition;
 use crate::config::service::admission::AdmissionError;
+use crate::config::service::{Definition, owner_name};
 use crate::core::local::handover::HandedService;
 use crate::core::local::stored::Stored;
 use crate::model::service::CheckResult;
@@ -25,7 +25,7 @@ impl Services {
             });
 
             if self.stored(&id) != before {
-                log::warn!(target: "agent", "service '{id}' starts as failing: its last report is older than its ttl");
+                log::warn!(target: "agent", "{} starts as failing: its last report is older than its ttl", owner_name(&id));
                 self.effects.save_service(&id);
             }
             self.update_metrics(&id);
@@ -65,12 +65,26 @@ impl Services {
         now: Instant,
     ) {
         for definition in configured {
-            let previous = handed.get(definition.id()).map(|service| {
-                // A file of the old definition may be gone. The checks then keep their states by name.
-                let old = service.definition().unwrap_or_else(|_| definition.clone());
-                Entry::from_handover(old, service, now)
-            });
+            let previous = handed.get(definition.id()).map(|service| previous(service, definition, now));
             self.insert_after(definition.clone(), previous, now);
+        }
+    }
+
+    /// Follows [`Self::take_over_configured`], and adds the checks that clients have added.
+    pub(in crate::core::local) fn take_over_added_checks(
+        &mut self,
+        handed: &BTreeMap<String, HandedService>,
+        node: &Result<(), AdmissionError>,
+        node_checks: &[CheckResult],
+        now: Instant,
+    ) {
+        for (id, service) in handed {
+            if let Some(definition) = self.with_earlier_checks(id, service.added_checks(), node, node_checks)
+            {
+                let previous = previous(service, &definition, now);
+                self.entries.remove(id);
+                self.insert_after(definition, Some(previous), now);
+            }
         }
     }
 
@@ -127,4 +141,11 @@ impl Services {
             }
         }
     }
+}
+
+/// The entry of the last agent that a definition of the configuration replaces.
+fn previous(service: &HandedService, definition: &Definition, now: Instant) -> Entry {
+    // A file of the old definition may be gone. The checks then keep their states by name.
+    let old = service.definition().unwrap_or_else(|_| definition.clone());
+    Entry::from_handover(old, service, now)
 }

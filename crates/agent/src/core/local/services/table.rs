@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
-use super::entry::Entry;
+use super::entry::{Entry, RunningCheck};
 use crate::config::service::Definition;
-use crate::config::service::admission::{AdmissionError, CheckIds, Room, TooLarge};
+use crate::config::service::admission::{CheckIds, Conflict, Room, TooLarge};
 use crate::model::service::CheckResult;
 
 #[derive(Default)]
@@ -17,6 +17,8 @@ pub(super) struct Table {
     deadlines: BTreeSet<(Instant, String)>,
     /// The IDs of the entries with a check that has no result.
     undecided: BTreeSet<String>,
+    /// The IDs of the entries with an alias check.
+    aliasing: BTreeSet<String>,
     check_ids: CheckIds,
     room: Room,
 }
@@ -40,6 +42,11 @@ impl Table {
         self.undecided.iter().map(|id| &self.entries[id])
     }
 
+    /// The entries with an alias check.
+    pub(super) fn aliasing(&self) -> impl Iterator<Item = &Entry> {
+        self.aliasing.iter().map(|id| &self.entries[id])
+    }
+
     /// The deadlines with the IDs of their entries, the earliest first.
     pub(super) fn deadlines(&self) -> impl Iterator<Item = &(Instant, String)> {
         self.deadlines.iter()
@@ -50,16 +57,12 @@ impl Table {
         self.get(self.check_ids.owner(check)?)
     }
 
-    /// Checks that the IDs of the checks of a service are free, and that it fits in place of the one with its ID.
-    pub(super) fn admit(
-        &self,
-        definition: &Definition,
-        node_checks: &[CheckResult],
-    ) -> Result<(), AdmissionError> {
-        self.check_ids.check(definition)?;
-        Ok(self.check_room(definition, node_checks)?)
+    /// See [`CheckIds::conflicts`].
+    pub(super) fn conflicts<'a>(&'a self, definition: &'a Definition) -> Vec<Conflict<'a>> {
+        self.check_ids.conflicts(definition)
     }
 
+    /// Checks that a service fits in place of the one with its ID.
     pub(super) fn check_room(
         &self,
         definition: &Definition,
@@ -74,6 +77,9 @@ impl Table {
         let id = entry.definition.id().to_owned();
         self.check_ids.add(&entry.definition);
         self.room.add(&entry.definition);
+        if entry.checks.iter().any(RunningCheck::is_alias) {
+            self.aliasing.insert(id.clone());
+        }
 
         self.entries.insert(id.clone(), entry);
         self.add_to_indexes(&id);
@@ -85,6 +91,7 @@ impl Table {
 
         self.check_ids.remove(&entry.definition);
         self.room.remove(&entry.definition);
+        self.aliasing.remove(id);
         Some(entry)
     }
 

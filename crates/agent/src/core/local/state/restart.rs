@@ -6,6 +6,7 @@ use tokio::time::Instant;
 use super::{Local, Phase};
 use crate::checks::all_failing;
 use crate::config::Config;
+use crate::config::service::NODE_ID;
 use crate::core::local::actions::{Action, CheckKey, Target};
 use crate::core::local::error::NoRoomAfterReload;
 use crate::core::local::handover::Handover;
@@ -66,8 +67,9 @@ impl Local {
         self.node_checks.take_over(&node_checks, now);
 
         let first_tags = self.tags.saved().clone();
-        let has_services =
-            !config.services.is_empty() || services.values().any(|service| service.is_registered);
+        let has_services = !config.services.is_empty()
+            || services.contains_key(NODE_ID)
+            || services.values().any(|service| service.is_registered);
         self.tags.take_over(&tags, has_services);
         if *self.tags.saved() != first_tags {
             self.schedule.request(Target::TagsFile, now);
@@ -84,6 +86,7 @@ impl Local {
 
         let node = self.check_node();
         self.services.take_over_configured(&config.services, &services, now);
+        self.services.take_over_added_checks(&services, &node, &self.node_checks.results(), now);
         let omitted = self.services.take_over_registered(&services, &node, &self.node_checks.results(), now);
         self.services.save_differences(file, &omitted);
         self.unsaved.add(omitted);

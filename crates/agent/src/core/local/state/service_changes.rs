@@ -172,10 +172,10 @@ impl Local {
                     match define(&self.services).and_then(|definition| self.admit(definition)) {
                         Ok(definition)
                             if self.needs_write(&definition)
-                                && !self.storing_services.has(definition.id()) =>
+                                && (count == 0 || self.can_share_write(&definition)) =>
                         {
                             let mut stored = self.services.stored(definition.id());
-                            stored.set_registration(&definition.written);
+                            stored.set_definition(&definition);
                             self.storing_services.registrations.push(Registration {
                                 definition,
                                 stored,
@@ -203,6 +203,16 @@ impl Local {
         if !self.storing_services.registrations.is_empty() {
             self.begin_storing_services(now);
         }
+    }
+
+    /// Whether the registrations of the next write leave a definition as it is, and the rights that it needs.
+    fn can_share_write(&self, definition: &Definition) -> bool {
+        let shares_check = |other: &Registration| {
+            other.definition.check_ids.iter().any(|id| definition.check_ids.contains(id))
+        };
+        !self.storing_services.has(definition.id())
+            && !self.storing_services.registrations.iter().any(shares_check)
+            && !self.services.moves_checks(definition)
     }
 
     /// An application may repeat its registration often, also on a full disk.
@@ -245,16 +255,20 @@ impl Local {
 
     fn admit(&self, definition: Definition) -> Result<Definition, RegistryError> {
         self.check_node()?;
-        self.services.check_registration(&definition, &self.node_checks.results())?;
-        Ok(definition)
+        self.services.admit(definition, &self.node_checks.results())
     }
 
     fn add_service(&mut self, definition: Definition, client: oneshot::Sender<ServiceResult>, now: Instant) {
+        // The file has this service, but not yet the one that loses a check to it.
+        let mut targets = vec![Target::MemberState];
+        if self.services.moves_checks(&definition) {
+            targets.push(Target::ServicesFile);
+        }
         self.services.register(definition, now);
 
         let reply =
             Reply::to(Client::Service(client)).warning_of(Volatile::Registration, self.missing_data_dir());
-        self.reply_after(reply, &[Target::MemberState], now);
+        self.reply_after(reply, &targets, now);
     }
 
     fn remove_service(

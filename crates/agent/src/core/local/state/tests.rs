@@ -1,5 +1,6 @@
 //! Full disks, slow disks, races and clients that disconnect. The test ends each write.
 
+mod consul;
 mod restart;
 
 use std::collections::BTreeMap;

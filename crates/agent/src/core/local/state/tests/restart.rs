@@ -14,7 +14,7 @@ use crate::model::service::placement::Layout;
 
 impl Bench {
     /// The agent that follows this one. The handover passes through JSON, with a field of a later version.
-    fn restart(&mut self, settings: &Value, files: &[Target]) -> Self {
+    pub(super) fn restart(&mut self, settings: &Value, files: &[Target]) -> Self {
         let written = self.local.close(self.now);
         self.settle();
         reply(written);
@@ -26,7 +26,7 @@ impl Bench {
     }
 
     /// The agent that starts from the files of this one, this long after the last report.
-    fn reboot(&self, settings: &Value, seconds: Option<u32>) -> Self {
+    pub(super) fn reboot(&self, settings: &Value, seconds: Option<u32>) -> Self {
         let report_age = seconds.map(|seconds| seconds * SECOND);
         let files = restored(&[ServicesFile, LastReportFile]);
         Self::start(settings, Restored { stored: self.stored.clone(), report_age, ..files })
@@ -47,7 +47,7 @@ impl Bench {
         self.settle();
     }
 
-    fn failing_ids(&self) -> Vec<&str> {
+    pub(super) fn failing_ids(&self) -> Vec<&str> {
         let failing = self.announcement.services.iter().filter(|service| service.is_failing());
         failing.map(|service| service.id.as_str()).collect()
     }
