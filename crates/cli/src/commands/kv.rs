@@ -29,7 +29,8 @@ pub(crate) const COMMAND: Command = Command {
         `list [PREFIX]` prints the keys that begin with PREFIX, with their values. `watch [PREFIX]` prints them and \
         then their changes, until interrupted.\n\
         `export [PREFIX]` prints the values as JSON. `import FILE [PREFIX]` writes the values of such a file, or of \
-        standard input if FILE is `-`. It checks the whole file first, and deletes keys only with -replace.\n\
+        standard input if FILE is `-`. It checks the whole file first, and deletes keys only with -replace. It also \
+        reads the file of `consul kv export`.\n\
         `history KEY` lists the versions that this agent has seen; 0 is the current one. `revert KEY` goes back to the \
         latest one that differs from it. `revert -prefix PREFIX` brings back the keys of the latest deletion there.\n\
         `status` shows the state of the agent's values, and each trouble with its way out.\n\

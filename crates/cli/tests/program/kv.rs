@@ -150,10 +150,28 @@ fn bad_input_is_explained_on_standard_error_and_changes_nothing() {
             .write("bad.json", &format!("{{\"values\": [{{\"key\": \"k\", \"value\": \"w\"}},\n{second}]}}"));
         assert_fails(&agent, &["import", "bad.json"], error);
     }
-    agent.write("consul.json", r#"[{"key": "k", "flags": 0, "value": "dw=="}]"#);
-    assert_fails(&agent, &["import", "consul.json"], "export of Consul");
+    for list in [r#"[{"key": "k", "value": "true"}]"#, r#"[{"key": "k", "flags": 0, "value": "on"}]"#] {
+        agent.write("list.json", list);
+        assert_fails(&agent, &["import", "list.json"], "export of Consul");
+    }
 
     assert_eq!(kv(&agent, &["list"]), "k\tv\n");
+}
+
+#[test]
+fn export_of_consul_is_imported_with_its_flags_and_folders() {
+    let agent = InProcess::start("a", json!({}));
+    let export =
+        json!([{"key": "app/", "flags": 0, "value": ""}, {"key": "app/k", "flags": 7, "value": "dw=="}]);
+    agent.write("consul.json", &export.to_string());
+
+    kv(&agent, &["import", "consul.json"]);
+
+    let exported: serde_json::Value = serde_json::from_str(&kv(&agent, &["export"])).unwrap();
+    assert_eq!(
+        exported["values"],
+        json!([{"key": "app/", "value": ""}, {"key": "app/k", "value": "w", "flags": 7}])
+    );
 }
 
 #[test]

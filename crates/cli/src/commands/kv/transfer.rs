@@ -3,7 +3,9 @@
 use std::collections::HashSet;
 use std::path::Path;
 
+use base64ct::{Base64, Encoding};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use serfdom::DataDirError;
 use serfdom::text::{decode, json::describe, quote};
 use serfdom_client::remote::values::{self, Value, describe_wait};
@@ -18,15 +20,23 @@ use crate::output::{Output, escape_control};
 /// Maximum size of a file, in bytes. An export at the limits of a restore fits, even in UTF-16.
 const FILE_MAX: u64 = 512 << 20;
 
-/// Consul's export is a list with the same keys, but its `value` is in base64.
-const BARE_LIST: &str = "the file is a list; put it into {\"values\": [...]}. If it is an export of Consul, also rename \
-    'value' to 'value_base64'";
+const BARE_LIST: &str = "a list is read as an export of Consul, with 'flags' and with 'value' in base64; put any other list \
+    into {\"values\": [...]}";
 
 /// The file of `export` and `import`. It has no writers and no times, which the `import` of Serfdom 0.1 rejects.
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields, expecting = r#"an object such as {"values": [{"key": "a", "value": "b"}]}"#)]
 struct Document {
     values: Vec<Value>,
+}
+
+/// An item of `consul kv export`. It always has `flags`, unlike most lists with plain values that look like base64.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with 'key', 'flags' and 'value'")]
+struct ConsulItem {
+    key: String,
+    flags: u64,
+    value: String,
 }
 
 pub(super) async fn export(flags: &Flags, out: &mut Output) -> Result {
@@ -102,10 +112,13 @@ fn parse(text: &str) -> Result<Vec<Value>, String> {
     if start.is_empty() {
         return Err("the file is empty (to delete all keys, run `serf kv delete -all`)".into());
     }
-    if start.strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with(['{', '[', ']'])) {
-        return Err(BARE_LIST.into());
-    }
-    let Document { values } = serde_json::from_str(text).map_err(|error| describe(text, &error))?;
+
+    let is_list = start.strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with(['{', '[', ']']));
+    let values = if is_list {
+        parse_consul(text)?
+    } else {
+        serde_json::from_str::<Document>(text).map_err(|error| describe(text, &error))?.values
+    };
 
     let mut keys = HashSet::new();
     if let Some(repeated) = values.iter().find(|value| !keys.insert(&value.key)) {
@@ -114,10 +127,23 @@ fn parse(text: &str) -> Result<Vec<Value>, String> {
     Ok(values)
 }
 
+fn parse_consul(text: &str) -> Result<Vec<Value>, String> {
+    let items: Vec<ConsulItem> =
+        serde_json::from_str(text).map_err(|error| format!("{} ({BARE_LIST})", describe(text, &error)))?;
+
+    let convert = |ConsulItem { key, flags, value }| {
+        if Base64::decode_vec(&value).is_err() {
+            return Err(format!("the value of {} is not base64 ({BARE_LIST})", quote(key.as_bytes())));
+        }
+        // The reader of the own format checks the limits.
+        let item = json!({"key": key, "flags": flags, "value_base64": value});
+        serde_json::from_value(item).map_err(|error| error.to_string())
+    };
+    items.into_iter().map(convert).collect()
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::commands::kv::COMMAND;
     use crate::commands::testing;
