@@ -67,7 +67,13 @@ def keys_are_kept(request: str, consul: Record, ours: Record) -> None:
         consul["value"] = [404, None]
 
 
-DIFFERENCES = [Difference.of(each) for each in (bad_filters, later_versions, no_compression_or_cache, keys_are_kept)]
+def no_default_reason(request: str, consul: Record, ours: Record) -> None:
+    """A maintenance without a reason has empty `Notes`. Consul has a default text."""
+    if request == "a maintenance has notes":
+        consul["value"] = False
+
+
+DIFFERENCES = [Difference.of(each) for each in (bad_filters, later_versions, no_compression_or_cache, keys_are_kept, no_default_reason)]
 
 
 def note_header(s: Script, name: str, request: str, headers: dict[str, str] | None = None) -> str:
@@ -121,7 +127,7 @@ def harmless_reads(s: Script) -> None:
     [datacenter] = s.first.get("coordinate/datacenters")
     entry = datacenter["Coordinates"][0]
     s.note("coordinates", [datacenter["Datacenter"], datacenter["AreaID"], entry["Node"], sorted(entry), sorted(entry["Coord"])])
-    # Consul lists the first coordinate of a node only after half a minute.
+    # Consul lists the first coordinate of a node only after its periodic update.
     s.note("statuses of coordinates", [s.first.send("GET", f"coordinate/{path}").status for path in ("nodes", "node/none")])
 
 

@@ -343,7 +343,7 @@ impl<'a> CheckObject<'a> {
     /// The check that stands for a drain. Clients look for its ID.
     fn maintenance(node: &'a str, id: impl Into<Cow<'a, str>>, name: &'a str, reason: &'a str) -> Self {
         Self {
-            notes: if reason.is_empty() { "The maintenance has no stated reason" } else { reason }.into(),
+            notes: reason.into(),
             kind: "maintenance",
             ..Self::of_node(node, id, name, ConsulStatus::Critical)
         }
