@@ -58,7 +58,7 @@ pub(super) fn check(labels: &str, ports: &str, validate: Validate) {
         let endpoint = SocketAddr::new(service.address.unwrap_or(NODE), service.port).to_string();
         for check in &service.checks {
             let host = check.http.split('/').nth(2).unwrap_or_default();
-            assert_eq!([host, &check.tcp, &check.run].concat(), endpoint);
+            assert_eq!([host, &check.tcp, &check.grpc, &check.run].concat(), endpoint);
         }
     }
 }

@@ -29,6 +29,7 @@ pub(super) fn check_options(
     if let Some(label) = attributes.remove("check_timeout") {
         check.timeout = label.duration()?;
     }
+    check.grpc_tls = attributes.remove("check_grpc_use_tls").is_some_and(|label| !label.is_off());
     check.tls_skip_verify = attributes.remove("check_tls_skip_verify").is_some_and(|label| !label.is_off());
 
     for (name, reason) in [
@@ -81,12 +82,14 @@ fn check(
             return Err(label.expected("a path, such as /health"));
         }
         "http" | "https" => check.http = format!("{kind}://{endpoint}{}", label.value),
-        "tcp" if label.is_off() => return Ok(None),
+        "tcp" | "grpc" if label.is_off() => return Ok(None),
         "tcp" => check.tcp = endpoint.to_string(),
+        "grpc" => check.grpc = endpoint.to_string(),
         _ => return Err(label.error(Reason::UnknownCheck)),
     }
 
-    check.tls_skip_verify &= kind == "https";
+    check.grpc_tls &= kind == "grpc";
+    check.tls_skip_verify &= kind == "https" || check.grpc_tls;
     Ok(Some(check))
 }
 

@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::time::Duration;
 
+use chrono::{TimeDelta, Utc};
 use hyper::body::{Body, Incoming};
 use hyper::header::HOST;
 use hyper::{Request, Response, StatusCode};
@@ -139,20 +140,34 @@ impl Engine {
     pub(super) async fn inspect(&self, id: &str) -> Result<Option<Container>> {
         match self.document(&format!("/containers/{id}/json")).await {
             Err(EngineError::Status(StatusCode::NOT_FOUND, _)) => Ok(None),
+            // Podman responds with 500 if it removes the container meanwhile.
+            Err(EngineError::Status(_, text)) if text.contains("no such container") => Ok(None),
             result => result.map(Some),
         }
     }
 
-    /// Subscribes to the events from this Unix time on.
-    pub(super) async fn events(&self, since: i64) -> Result<Events> {
-        let response = in_time(self.get(&format!("/events?since={since}"))).await?;
+    /// Subscribes to the events from now on.
+    pub(super) async fn events(&self) -> Result<Events> {
+        let response = in_time(self.get("/events")).await?;
         let is_podman = response.headers().contains_key("libpod-api-version");
         Ok(Events { body: response.into_body(), buffer: Vec::new(), is_podman })
     }
 
+    /// The events of this last period that the engine still has. Docker keeps 256.
+    pub(super) async fn past_events(&self, period: TimeDelta) -> Result<Vec<Event>> {
+        let now = Utc::now();
+        let path = format!("/events?since={}&until={}", (now - period).timestamp(), now.format("%s.%f"));
+
+        let body = self.body(&path).await?;
+        serde_json::Deserializer::from_slice(&body).into_iter::<Event>().map(|event| Ok(event?)).collect()
+    }
+
     async fn document<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        let body = in_time(async { read_to_end(self.get(path).await?.into_body()).await }).await?;
-        Ok(serde_json::from_slice(&body)?)
+        Ok(serde_json::from_slice(&self.body(path).await?)?)
+    }
+
+    async fn body(&self, path: &str) -> Result<Vec<u8>> {
+        in_time(async { read_to_end(self.get(path).await?.into_body()).await }).await
     }
 
     async fn get(&self, path: &str) -> Result<Response<Incoming>> {

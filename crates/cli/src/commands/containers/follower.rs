@@ -79,12 +79,15 @@ impl<'a> Session<'a> {
     }
 
     async fn run(mut self, outage: &mut Problems) -> Result<Infallible, EngineError> {
-        // The past events have the stops that are under way.
-        let mut events = self.engine.events((Utc::now() - STOP_MAX).timestamp()).await?;
-        self.list_after(Duration::ZERO, Scope::Started);
+        let mut events = self.engine.events().await?;
         if events.is_podman {
             self.list_after(PODMAN_INTERVAL, Scope::Running);
+        } else {
+            // Only these show a stop that is under way, so they must precede the first inspection.
+            let past = self.engine.past_events(STOP_MAX).await?;
+            past.into_iter().filter(|event| event.action == "kill").for_each(|event| self.on_event(event));
         }
+        self.list_after(Duration::ZERO, Scope::Started);
 
         loop {
             let next_inspection = self.start_inspections();
