@@ -40,7 +40,11 @@ def fresh_installation_is_local_and_purge_keeps_only_edits(node, peer):
     node.write("/etc/serf/names.env", """TO=/etc/names\nCHECK='test -s "$SERF_FILE"'\nTHEN='cp /etc/names /etc/copy'\n""")
     node.run("systemctl enable --now serf-render@names")
     node.expect("cat /etc/copy", "machine")
-    node.run("rm /etc/serf/names.*; apt purge -y serfdom")
+    # The watcher reports its missing engine only after it has reached the agent.
+    node.write("/etc/serf/containers.env", "OPTIONS=-engine=/run/absent.sock\n")
+    node.run("systemctl enable --now serf-containers")
+    node.expect("journalctl -u serf-containers | grep -c 'cannot connect to /run/absent.sock'", "1")
+    node.run("rm /etc/serf/names.* /etc/serf/containers.env; apt purge -y serfdom")
     node.expect("! pgrep -x serf; find /etc /run/serf* /var/lib -name '*serf*' 2>/dev/null | cat")
 
     node.run(INSTALL)
