@@ -3,7 +3,7 @@
 import json
 import os
 import shutil
-import subprocess
+import signal
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -43,7 +43,15 @@ def private_system():
     try:
         yield group
     finally:
-        subprocess.run(f"find /sys/fs/cgroup -depth -type d -path '*/{group}*' -delete", shell=True, capture_output=True, check=False)
+        until("the removal of the control group", lambda: remove_group(group))
+
+
+def remove_group(group):
+    """A control group outlasts the namespaces. Podman leaves a process in it for each `exec`."""
+    find = f"find /sys/fs/cgroup -depth -path '*/{group}*'"
+    for process in set(run(f"{find} -name cgroup.procs -exec cat {{}} +").split()) - {"0"}:
+        os.kill(int(process), signal.SIGKILL)
+    return run(f"{find} -type d -delete") == ""
 
 
 class Engine:
