@@ -144,5 +144,12 @@ def nameless_check(request: str, consul: Record, ours: Record) -> None:
             each["Name"] = "nameless"
 
 
+def type_of_check(request: str, consul: Record, ours: Record) -> None:
+    """A check outside a service in a file has its `Type`. Consul 1.7.3 leaves it empty."""
+    for each in objects(consul):
+        if each.get("CheckID") in ("nameless", "disk", "extra"):
+            each["Type"] = "ttl"
+
+
 PARTS = [requests, newer_keys, validation, files]
-DIFFERENCES = [Difference.of(each) for each in (negative_port, further_keys, no_sidecar, nameless_check)]
+DIFFERENCES = [Difference.of(each) for each in (negative_port, further_keys, no_sidecar, nameless_check, type_of_check)]
