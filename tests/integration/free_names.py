@@ -18,7 +18,7 @@ URL = "https://example.test/a"
 API = "http://127.0.0.1:7374"
 SERVICES = [
     {"Name": TEXT, "Port": 1, "Tags": ["", TEXT], "Meta": {"text": TEXT}, "Check": {"TTL": "10m"}},
-    {"Name": "web", "ID": f"web {TEXT}", "Port": 80},
+    {"Name": "web", "ID": f"-{TEXT}", "Port": 80},
     {"Name": "web", "ID": "text", "Port": 81, "Address": TEXT},
     {"Name": "web", "ID": "url", "Address": URL},
     {"Name": "web", "ID": "portless"},
@@ -43,7 +43,7 @@ def proxies_accept_the_templates_of_the_guide(serf):
 
 def documents_keep_the_texts_as_data(serf):
     targets = {group["labels"]["__meta_serf_service_id"]: group["targets"] for group in json.loads(get(f"{API}/v1/sd/prometheus?service=web"))}
-    assert (targets["url"], targets["portless"], targets[f"web {TEXT}"]) == ([URL], ["10.0.0.1"], ["10.0.0.1:80"]), targets
+    assert (targets["url"], targets["portless"], targets[f"-{TEXT}"]) == ([URL], ["10.0.0.1"], ["10.0.0.1:80"]), targets
 
     services = json.loads(get(f"{API}/v1/sd/traefik"))["http"]["services"]
     assert len(services) == 2 and all(re.fullmatch(r"[\w-]+", name) for name in services), services
@@ -58,7 +58,7 @@ def documents_keep_the_texts_as_data(serf):
 
 
 def commands_escape_the_texts(serf):
-    for command in "services", "services web", f"services {word(TEXT)}", "checks", "history", "doctor":
+    for command in "services", "services web", f"services {word(TEXT)}", "checks", "history", "doctor -health":
         assert_escaped(command, run(f"{serf} {command} 2>&1 || true"))
 
 
@@ -72,6 +72,7 @@ def commands_and_routes_take_the_texts(serf):
         HTTP.open(Request(f"{API}/v1/local/services/{quote(TEXT, safe='')}/{action}", method=method), timeout=TIMEOUT).close()
     until("the end of the drain", status, "passing")
 
+    run(f"{serf} services deregister -- -{word(TEXT)}")
     assert_escaped("deregister", run(f"{serf} services deregister -format=json {word(TEXT)}"))
     assert [service["name"] for service in json.loads(get(f"{API}/v1/services"))] == ["web"]
 

@@ -17,7 +17,7 @@ ADDRESSES = {
 
 
 def free_texts(s: Script) -> None:
-    for name, id in ("a/b: #c", "web@[::1]:80/x"), ("_ü.{{ 1 }}", "-a b?%"), ("two\nlines", "\x1b[2J"), ("n" * 496, "i" * 496):
+    for name, id in ("a/b: #c", "web@[::1]:80/x"), ("_ü.{{ 1 }}", "-a b?%"), ("n" * 496, "i" * 496):
         s.register({"Name": name, "ID": id, "Port": 1, "Tags": ["", "a\nb"], "Meta": {"text": "a\nb"}, "Check": {"TTL": "10m"}}, s.second)
         s.put(f"agent/check/pass/service:{quote(id)}", agent=s.second)
         s.put(f"agent/service/maintenance/{quote(id)}?enable=true&reason=test", agent=s.second)
@@ -47,7 +47,11 @@ def zone(s: Script) -> None:
     s.note("the names in the SOA record", run(f"dig +short -p 8600 @{s.first.host} consul SOA").split()[:2])
 
 
-def limit(s: Script) -> None:
+def limits(s: Script) -> None:
+    s.register({"Name": "two\nlines", "ID": "\x1b[2J", "Check": {"TTL": "10m"}})
+    s.settle()
+    s.get("catalog/services", "agent/checks")
+    s.put("agent/service/deregister/%1B%5B2J")
     s.register({"Name": "too-long", "ID": "i" * 497})
 
 
@@ -59,6 +63,13 @@ def long_names(request: str, consul: Record, ours: Record) -> None:
     """A name and an ID have at most 496 bytes."""
     if "too-long" in request:
         assert ours["status"] == 400 and "496" in ours["body"], ours
+        replace(consul, ours)
+
+
+def control_characters(request: str, consul: Record, ours: Record) -> None:
+    """A path may have escaped control characters. Consul registers such an ID, but rejects each path with it."""
+    if "%1B" in request:
+        assert ours["status"] == 200, ours
         replace(consul, ours)
 
 
@@ -102,6 +113,6 @@ def labelled_datacenter(request: str, consul: Record, ours: Record) -> None:
         replace(consul, ours)
 
 
-PARTS = [free_texts, addresses, zone, limit]
+PARTS = [free_texts, addresses, zone, limits]
 DIFFERENCES = [Difference.of(erase) for erase in [long_names, addresses_that_are_no_names, fewer_aliases, target_with_two_addresses,
-                                                  reverse_names, failure_has_no_authority, labelled_datacenter]]
+                                                  reverse_names, failure_has_no_authority, labelled_datacenter, control_characters]]

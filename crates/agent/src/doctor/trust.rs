@@ -7,6 +7,7 @@ use serfdom::{Member, Name, Serf, Status};
 
 use super::fault::Fault;
 use crate::model::service::announcement::Announcement;
+use crate::model::service::shell_word;
 use crate::support::text::{list, logged_name};
 
 /// An older refusal is no finding.
@@ -46,7 +47,7 @@ fn beyond_role(serf: &Serf, verified: VerifiedMember) -> Option<Fault> {
     let mut flags: Vec<String> = omitted_tags.iter().map(|tag| flag_for_tag(tag)).collect();
     for service in Announcement::decode(&state).services {
         if !role.allows(Right::Service, service.name.as_bytes()) {
-            flags.push(format!("-service={}", service.name));
+            flags.push(format!("-service={}", shell_word(&service.name, "NAME")));
         }
     }
     flags.sort_unstable();

@@ -32,7 +32,7 @@ fn registration_keeps_other_checks_unless_it_replaces_them() {
 }
 
 #[test]
-fn service_without_a_port_is_listed_but_is_no_target() {
+fn service_without_a_port_is_a_target_with_its_bare_address() {
     let (agent, api) = InProcess::with_consul("a", json!({}));
     put(&api, "service/register", &json!({"Name": "web", "ID": "job"}));
     put(&api, "service/register", &json!({"Name": "web", "Address": "web.example", "Port": 80}));
@@ -42,8 +42,9 @@ fn service_without_a_port_is_listed_but_is_no_target() {
     assert_eq!((&instances[0]["port"], &instances[1]["addr"]), (&Value::Null, &json!("web.example")));
 
     let groups = get(&http, "/v1/sd/prometheus?service=web").json();
-    assert_eq!(groups.as_array().map(Vec::len), Some(1));
-    assert_eq!(groups[0]["targets"], json!(["web.example:80"]));
+    assert_eq!(groups.as_array().map(Vec::len), Some(2));
+    assert_eq!(groups[0]["targets"], json!([instances[0]["addr"]]));
+    assert_eq!(groups[1]["targets"], json!(["web.example:80"]));
 }
 
 #[test]

@@ -28,7 +28,7 @@ use crate::checks::service::{Origin, ServiceCheck, public_line, public_reason};
 use crate::checks::state::log_result;
 use crate::config::service::admission::{AdmissionError, check_names};
 use crate::config::service::{Definition, NODE_ID, Written, owner_name};
-use crate::model::service::{CheckResult, CheckStatus, Service};
+use crate::model::service::{CheckResult, CheckStatus, Service, shell_word};
 use crate::model::tokens::{Need, Refusal, Right, Token};
 use crate::support::text::logged_name;
 use crate::telemetry::Telemetry;
@@ -255,7 +255,8 @@ impl Services {
             if self.entries.change(id, |entry| entry.restore(service)).is_some() {
                 self.update_metrics(id);
                 if service.is_drained {
-                    log::info!(target: "agent", "restored the drain of service '{id}'; `serf drain -service={id} off` ends it");
+                    let word = shell_word(id, "ID");
+                    log::info!(target: "agent", "restored the drain of service '{id}'; `serf drain -service={word} off` ends it");
                 }
             } else if service.has_state() {
                 // Otherwise a service that returns later would get the state of its predecessor.

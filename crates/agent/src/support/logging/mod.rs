@@ -191,9 +191,10 @@ impl log::Log for Log {
             return;
         }
 
-        // The core names services and checks, which can be any text. Other modules log the lines of commands.
+        // These modules name services and checks, which can be any text. Others log the lines of commands.
+        let path = record.module_path().unwrap_or_default();
         let mut text = record.args().to_string();
-        if record.module_path().is_some_and(|path| path.starts_with("serfdom_agent::core")) {
+        if path.starts_with("serfdom_agent::core") || path.starts_with("serfdom_agent::checks") {
             text = printable(&text);
         }
         self.write(record.level(), subsystem, &text);
