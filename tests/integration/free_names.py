@@ -84,6 +84,8 @@ def test(serf):
     for service in SERVICES:
         first.put("agent/service/register", service)
     until("the services at the peer", lambda: len(second.get("catalog/node/n1")["Services"]), len(SERVICES))
+    run(f"{serf} restart")
+    until("the services after a restart", lambda: len(first.get("catalog/node/n1")["Services"]), len(SERVICES))
 
     for part in [proxies_accept_the_templates_of_the_guide, documents_keep_the_texts_as_data, commands_escape_the_texts,
                  commands_and_routes_take_the_texts]:

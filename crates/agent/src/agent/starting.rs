@@ -41,6 +41,7 @@ use crate::seeds::JoinList;
 use crate::support::hints::advertise_warning;
 use crate::support::logging::Log;
 use crate::support::platform::open_files;
+use crate::support::text::printable;
 use crate::tasks::aliases;
 use crate::tasks::event_handlers::{HandledValues, Handlers};
 use crate::tasks::mdns::Discovery;
@@ -183,7 +184,7 @@ impl Starting {
 
         if timeout(limit, self.local.first_results()).await.is_err() {
             let names = self.local.pending().join(",");
-            log::warn!(target: "agent", "no result after {limit:?}, starting as failing: checks={names}");
+            log::warn!(target: "agent", "no result after {limit:?}, starting as failing: checks={}", printable(&names));
         }
     }
 

@@ -11,6 +11,7 @@ use super::consul::definition::ConsulService;
 use crate::checks::service::{Origin, ServiceCheck};
 use crate::checks::settings::{InvalidChecks, service_checks};
 use crate::model::service::{InvalidService, Service, Strictness};
+use crate::support::text::printable;
 
 /// Maximum number of checks of a service. Each one takes a task, and room in the member state.
 const CHECKS_MAX: usize = 64;
@@ -180,7 +181,7 @@ impl Definition {
 
 /// The words for the definition with this ID in a message.
 pub(crate) fn owner_name(id: &str) -> String {
-    if id == NODE_ID { "the node".to_owned() } else { format!("the service '{id}'") }
+    if id == NODE_ID { "the node".to_owned() } else { format!("the service '{}'", printable(id)) }
 }
 
 fn check_count(count: usize, max: usize) -> Result<usize, InvalidDefinition> {

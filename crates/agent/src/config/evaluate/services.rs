@@ -20,6 +20,7 @@ use crate::config::service::admission::{
     CheckIds, all_passing, allow_services, check_names, check_node, check_size,
 };
 use crate::config::service::{Definition, Written};
+use crate::support::text::printable;
 
 /// Where a service or a check of the node is written.
 enum Place {
@@ -57,7 +58,7 @@ pub(super) fn evaluate(
         };
 
         if first != index {
-            let (other, id) = (written[first].0.describe(collector), service.id());
+            let (other, id) = (written[first].0.describe(collector), printable(service.id()));
             place
                 .reject(collector, format!("the service at {other} has the ID '{id}' too; set another 'id'"));
         } else if let Err(problem) = check_ids.check(&service) {

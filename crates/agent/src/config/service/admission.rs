@@ -13,7 +13,7 @@ use crate::checks::service::ServiceCheck;
 use crate::model::health::with_failing;
 use crate::model::service::announcement::{checks_record, node_records, part_of, service_record};
 use crate::model::service::{CheckResult, Service};
-use crate::support::text::logged_name;
+use crate::support::text::{logged_name, printable};
 
 /// Maximum size of the tags of a node with services, in bytes. Three bytes after them announce that it has a state.
 const TAGS_MAX: usize = META_MAX - 3;
@@ -199,7 +199,7 @@ impl Room {
         } else if definition.is_node() {
             Err(TooLarge::NodeChecks(bytes))
         } else {
-            Err(TooLarge::Part { id: definition.id().to_owned(), bytes })
+            Err(TooLarge::Part { id: printable(definition.id()), bytes })
         }
     }
 }
