@@ -156,7 +156,8 @@ impl Access {
         Ok(())
     }
 
-    /// Like [`Self::require_service`], for the service that has the check with this ID. No token changes a check of the node.
+    /// Like [`Self::require_service`], for the service that has the check with this ID.
+    /// No token changes a check of the node.
     pub(super) fn require_check(&self, id: &str) -> Result<(), RegistryError> {
         if !self.is_limited() {
             return Ok(());
