@@ -239,7 +239,7 @@ fn service_files_load_and_an_invalid_one_fails_a_reload_with_its_line() {
     until("exit status 1 warns", || (statuses(&api) == ["service:web=warning"]).then_some(()));
     assert_eq!(get(&api, "/v1/agent/service/web").json()["EnableTagOverride"], true);
 
-    agent.write("consul.d/web.json", "{\"services\": [\n{\"name\": \"db\"},\n{\"name\": \"a b\"}]}");
+    agent.write("consul.d/web.json", "{\"services\": [\n{\"name\": \"db\"},\n{\"name\": \"\"}]}");
     agent.signal("-HUP");
     agent.wait_log("web.json:3:1");
     assert_eq!(statuses(&api), ["service:web=warning"]);
