@@ -230,12 +230,14 @@ fn service_files_load_and_an_invalid_one_fails_a_reload_with_its_line() {
         json!({"server": true, "service": {"name": "web", "enable_tag_override": true, "check": check}});
     agent.write("consul.d/web.json", &web.to_string());
     fs::create_dir(agent.path("serf.d")).expect("created");
+    agent.write("serf.d/a.json.bak", r#"{"services": [{"name": "web"}]}"#);
     agent.write("serf.d/old.hcl", r#"service { name = "old" }"#);
     agent.start(&["-config-dir=serf.d", &format!("-consul-config-dir={}", agent.path("consul.d").display())]);
 
     let api = address(&agent, "Consul");
     agent.wait_log("'server' is ignored");
     agent.wait_log("the service 'old' is missing");
+    assert!(!agent.log().contains("a.json.bak"));
     until("exit status 1 warns", || (statuses(&api) == ["service:web=warning"]).then_some(()));
     assert_eq!(get(&api, "/v1/agent/service/web").json()["EnableTagOverride"], true);
 

@@ -83,7 +83,9 @@ impl SkippedFiles {
                 continue;
             }
 
-            if let Some(missing) = Defined::default().missing(&path) {
+            if may_have_services(&path)
+                && let Some(missing) = Defined::default().missing(&path)
+            {
                 let text = format!("{missing}: the file is skipped, because its name does not end in .json");
                 let remedy = "if it is one of Consul's files, move it into 'consul_config_dir'";
                 collector.report_source(Kind::Warning, &Location::File(path.into()), text, remedy);
@@ -96,9 +98,23 @@ impl SkippedFiles {
     }
 }
 
+fn lowercase_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().to_lowercase()
+}
+
+fn extension_of(name: &str) -> &str {
+    name.trim_end().rsplit_once('.').map_or("", |(_, extension)| extension)
+}
+
+/// The services in a backup are not missing.
+fn may_have_services(path: &Path) -> bool {
+    let name = lowercase_name(path);
+    FORMATS.iter().chain(&GENERAL).any(|extension| *extension == extension_of(&name))
+}
+
 fn has_settings(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-    let extension = name.trim_end().rsplit_once('.').map_or("", |(_, extension)| extension);
+    let name = lowercase_name(path);
+    let extension = extension_of(&name);
     if FORMATS.contains(&extension) || name.ends_with(".json.txt") {
         return true;
     }

@@ -85,7 +85,7 @@ pub(super) fn heredoc(source: &str, offset: &mut usize) -> Result<String, Syntax
 
     let word = opening["<<".len() + usize::from(unindents)..].trim_end_matches(['\r', '\n']);
     if word.is_empty() || !word.chars().all(|it| it.is_alphanumeric() || it == '_') {
-        return Err(Problem::Expected("a word and a line break after <<").at(*offset));
+        return Err(Problem::Expected("a word and a line feed after <<, without spaces").at(*offset));
     }
 
     let start = *offset + opening.len();
