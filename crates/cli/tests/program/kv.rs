@@ -167,7 +167,7 @@ fn export_of_consul_is_imported_with_its_flags_and_folders() {
 
     kv(&agent, &["import", "consul.json"]);
 
-    let exported: serde_json::Value = serde_json::from_str(&kv(&agent, &["export"])).unwrap();
+    let exported: Value = serde_json::from_str(&kv(&agent, &["export"])).unwrap();
     assert_eq!(
         exported["values"],
         json!([{"key": "app/", "value": ""}, {"key": "app/k", "value": "w", "flags": 7}])

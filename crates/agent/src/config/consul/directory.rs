@@ -31,7 +31,14 @@ pub(in crate::config) struct Definitions {
 }
 
 /// As in Consul, the last definition of an ID holds, and checks outside a service follow all services.
-pub(in crate::config) fn read(collector: &mut Collector, directory: &Path) -> Definitions {
+///
+/// Release 0.1.0 skipped HCL, and its users have rewritten such services. So a service in HCL that the agent cannot
+/// use is only a warning. `native` has the IDs in the setting `services`.
+pub(in crate::config) fn read(
+    collector: &mut Collector,
+    directory: &Path,
+    native: &BTreeSet<&str>,
+) -> Definitions {
     let listed = entries(directory).map_err(FileError::of("readdir", directory));
     let remedy = "set 'consul_config_dir' to a directory with Consul's service files";
     let Some(paths) = collector.ok_or_report(Kind::Value, KEY, listed, remedy) else {
@@ -42,7 +49,7 @@ pub(in crate::config) fn read(collector: &mut Collector, directory: &Path) -> De
     let documents: Vec<_> = used.into_iter().filter_map(|path| read_file(collector, path)).collect();
 
     let mut reader =
-        Reader { collector, defined: Defined::default(), services: Vec::new(), checks: Vec::new() };
+        Reader { collector, native, defined: Defined::default(), services: Vec::new(), checks: Vec::new() };
     let mut checks = Vec::new();
     for document in documents {
         for (location, value) in document.services {
@@ -65,15 +72,28 @@ fn is_read(path: &Path) -> bool {
     (has_suffix(path, ".json") || has_suffix(path, ".hcl")) && !path.is_dir()
 }
 
+fn is_hcl(location: &Location) -> bool {
+    matches!(location, Location::File(path) | Location::Position(path, ..) if has_suffix(path, ".hcl"))
+}
+
 fn entries(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
     fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
 }
 
 fn read_file(collector: &mut Collector, path: &Path) -> Option<Document> {
     let whole = Location::File(path.into());
-    let file = files::read_text(path)
-        .inspect_err(|error| collector.report_source(Kind::Read, &whole, error, ""))
-        .ok()?;
+    let file = match files::read_text(path) {
+        Ok(file) => file,
+        // Consul's packages let only their own user read consul.hcl.
+        Err(error) if is_hcl(&whole) => {
+            warn(collector, &whole, format!("all services and checks of this file are missing: {error}"));
+            return None;
+        }
+        Err(error) => {
+            collector.report_source(Kind::Read, &whole, error, "");
+            return None;
+        }
+    };
     if let Some(warning) = file.warning() {
         warn(collector, &whole, warning);
     }
@@ -94,6 +114,7 @@ fn read_file(collector: &mut Collector, path: &Path) -> Option<Document> {
 
 struct Reader<'a> {
     collector: &'a mut Collector,
+    native: &'a BTreeSet<&'a str>,
     /// It includes the services that are left out.
     defined: Defined,
     /// Their checks are in `checks`.
@@ -112,6 +133,10 @@ impl Reader<'_> {
         let id = json::id_of(&value).unwrap_or_default();
         let shown = logged_name(id.as_bytes());
         self.defined.services.insert(id.clone());
+        if is_hcl(&location) && self.native.contains(id.as_str()) {
+            let text = format!("the service '{shown}' is replaced by the one in the setting 'services'");
+            return warn(self.collector, &location, text);
+        }
 
         let mut remarks = Vec::new();
         let mut service = match json::service_in_file(value, &mut remarks) {
@@ -121,6 +146,13 @@ impl Reader<'_> {
                     "the service '{shown}' is missing: it needs a service mesh, and Serfdom has none"
                 );
                 return warn(self.collector, &location, text);
+            }
+            Err(problem @ (Rejection::Command(_) | Rejection::Unsupported(_))) if is_hcl(&location) => {
+                return warn(
+                    self.collector,
+                    &location,
+                    format!("the service '{shown}' of this file is missing: {problem}"),
+                );
             }
             Err(problem) => return self.reject(&location, "service", problem),
         };

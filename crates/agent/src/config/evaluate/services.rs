@@ -13,7 +13,6 @@ use crate::checks::service::Origin;
 use crate::checks::{Check, all_failing};
 use crate::config::collector::Collector;
 use crate::config::consul::check::ConsulCheck;
-use crate::config::consul::definition::ConsulService;
 use crate::config::consul::directory;
 use crate::config::diagnostic::{Kind, Location};
 use crate::config::service::admission::{
@@ -35,13 +34,17 @@ pub(super) fn evaluate(
     node_checks: &[Check],
     node: &serf::Config,
 ) -> Vec<Definition> {
+    let mut written = native(collector);
     let consul_dir: String = collector.values().get("consul_config_dir");
     let files = if consul_dir.is_empty() {
         directory::Definitions::default()
     } else {
-        directory::read(collector, Path::new(&consul_dir))
+        let ids = written.iter().map(|(_, service)| service.id()).collect();
+        directory::read(collector, Path::new(&consul_dir), &ids)
     };
-    let written = written(collector, files.services);
+    for (location, service) in files.services {
+        written.push((Place::ConsulFile(location), Written::Consul(service)));
+    }
 
     let mut services = Vec::new();
     let mut places = Vec::new();
@@ -118,16 +121,12 @@ fn node_definition(
     node
 }
 
-fn written(collector: &Collector, of_files: Vec<(Location, ConsulService)>) -> Vec<(Place, Written)> {
+fn native(collector: &Collector) -> Vec<(Place, Written)> {
     let services: Vec<ServiceSettings> = collector.values().get("services");
 
     let mut written = Vec::new();
     for (index, service) in services.into_iter().enumerate() {
         written.push((Place::Key(format!("services[{index}]")), Written::Native(service)));
-    }
-
-    for (location, service) in of_files {
-        written.push((Place::ConsulFile(location), Written::Consul(service)));
     }
     written
 }

@@ -16,7 +16,7 @@ fn load(files: &[(&str, &str)], expected: &[&str]) -> Definitions {
     }
 
     let mut collector = Collector::default();
-    let definitions = read(&mut collector, directory.path());
+    let definitions = read(&mut collector, directory.path(), &["native"].into());
 
     let prefix = format!("{}{MAIN_SEPARATOR}", directory.path().display());
     let lines: Vec<_> = collector
@@ -125,4 +125,37 @@ fn warning_for_an_unused_file_names_what_is_missing() {
             "sub/jobs.hcl: warning: the service 'jobs' is missing: the file is skipped, because it is in a subdirectory",
         ],
     );
+}
+
+#[test]
+fn hcl_that_an_operator_has_rewritten_is_no_error() {
+    let files = [
+        ("a.hcl", r#"service { name = "native" }"#),
+        (
+            "b.hcl",
+            r#"service { name = "db" check { docker_container_id = "c" args = ["true"] interval = "1s" } }"#,
+        ),
+        ("b.json", r#"{"service": {"name": "db"}}"#),
+    ];
+    let warnings = [
+        "a.hcl:1:1: warning: the service 'native' is replaced",
+        "b.hcl:1:1: warning: the service 'db' of this file is missing",
+    ];
+
+    assert_eq!(load(&files, &warnings).services.len(), 1);
+}
+
+#[cfg(unix)]
+#[test]
+fn unreadable_file_is_an_error_only_in_json() {
+    for (name, is_error) in [("consul.hcl", false), ("web.json", true)] {
+        let directory = Directory::new();
+        std::os::unix::fs::symlink("missing", directory.path().join(name)).expect("created");
+
+        let mut collector = Collector::default();
+        read(&mut collector, directory.path(), &[].into());
+
+        assert_eq!(collector.is_complete(), !is_error);
+        assert!(collector.into_diagnostics()[0].to_string().contains(name));
+    }
 }
