@@ -79,6 +79,11 @@ impl Access {
         token.check(need).inspect_err(|refusal| self.core.tokens().refusals.log(refusal))
     }
 
+    /// Like [`Self::require`], for a question that is no request of the client.
+    pub(super) fn allows(&self, need: Need<'_>) -> bool {
+        self.token().is_none_or(|token| token.check(need).is_ok())
+    }
+
     /// Like [`Self::require`], and logs the name of the token. `action` is the word for the request in the log.
     pub(super) fn require_write(&self, action: &str, need: Need<'_>) -> Result<(), Refusal> {
         self.require(need)?;

@@ -41,6 +41,29 @@ fn values_are_read_as_pairs_bytes_and_keys() {
 }
 
 #[test]
+fn path_with_two_slashes_is_redirected_unless_it_names_a_stored_key() {
+    let (_agent, api) = InProcess::with_consul("n", json!({}));
+    assert_eq!(get(&api, "/v1/kv/a//b").status, 301);
+    write(&api, "PUT /v1/kv/a%2F%2Fb", "old");
+
+    write(&api, "PUT /v1/kv/a//b", "new");
+
+    assert_eq!(get(&api, "/v1/kv/a//b?raw").body, "new");
+    assert_eq!(get(&api, "/v1/kv/a//?keys").json(), json!(["a//b"]));
+}
+
+#[test]
+fn deleted_prefix_and_id_of_a_check_keep_two_slashes() {
+    let (_agent, api) = InProcess::with_consul("n", json!({}));
+    write(&api, "PUT /v1/kv/app/x", "1");
+    write(&api, "DELETE /v1/kv/app//?recurse", "");
+    assert_eq!(get(&api, "/v1/kv/app/x?raw").body, "1");
+
+    send(&api, "PUT /v1/agent/check/register", &[], r#"{"Name": "http://h/x", "TTL": "1h"}"#);
+    assert_eq!(send(&api, "PUT /v1/agent/check/pass/http://h/x", &[], "").status, 200);
+}
+
+#[test]
 fn index_rises_only_with_the_result() {
     let (_agent, api) = InProcess::with_consul("n", json!({}));
     let indexes =

@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use base64ct::{Base64, Encoding};
 use bytes::Bytes;
+use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serfdom::proto::serf::state::KEY_MAX;
 use serfdom::{Error, Failure, Serf, SharedValue, StateError};
@@ -140,6 +141,22 @@ async fn delete(cx: Context, key: Option<Path<String>>) -> ApiResult {
             .map_err(value_error)?;
     }
     Ok(cx.json(&true))
+}
+
+/// Whether a path names stored keys as it is written. A redirect would hide keys such as `/a` and `a//b`, which
+/// `serf kv` and release 0.1.0 accept.
+pub(super) async fn names_stored_key(cx: &Context, path: &str) -> bool {
+    let Some(encoded) = path.strip_prefix("/v1/kv/") else { return false };
+    let key = percent_decode_str(encoded).decode_utf8_lossy();
+    let values = cx.core().settled_values().await;
+
+    if cx.has("recurse") || cx.has("keys") {
+        cx.access().allows(Need::Prefix(Right::ReadValue, &key))
+            && values.list(&key).is_ok_and(|list| !list.is_empty())
+    } else {
+        cx.access().allows(Need::Name(Right::ReadValue, &key))
+            && values.get(&key).is_ok_and(|value| value.is_some())
+    }
 }
 
 /// The key or prefix of a request. It may be empty.

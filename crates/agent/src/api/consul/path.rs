@@ -1,4 +1,4 @@
-//! Paths with empty or relative segments. As in Consul, they are redirected, and never served.
+//! Paths with empty or relative segments. As in Consul, they are redirected.
 
 use axum::http::StatusCode;
 use axum::http::header::LOCATION;

@@ -48,7 +48,9 @@ async fn unknown_path(uri: Uri) -> ApiError {
 /// One layer has all checks, because each layer costs every request several allocations.
 async fn check_request(cx: Context, route: Option<MatchedPath>, request: Request, next: Next) -> ApiResult {
     let uri = request.uri();
-    if let Some(redirect) = redirect_to_clean(uri.path(), uri.query().unwrap_or_default()) {
+    if let Some(redirect) = redirect_to_clean(uri.path(), uri.query().unwrap_or_default())
+        && !is_literal(&cx, request.method(), route.as_ref(), uri.path()).await
+    {
         return Ok(redirect);
     }
 
@@ -62,6 +64,16 @@ async fn check_request(cx: Context, route: Option<MatchedPath>, request: Request
     cx.check_datacenter(operation).await?;
 
     Ok(next.run(request).await)
+}
+
+/// Whether a path with empty or relative segments is served as it is written.
+async fn is_literal(cx: &Context, method: &Method, route: Option<&MatchedPath>, path: &str) -> bool {
+    // An ID may be a URL.
+    let has_id = route.is_some_and(|route| route.as_str().ends_with("{*id}"));
+    // An empty variable in `app/$NAME/` must not delete all of `app/`.
+    let deletes_prefix = method == Method::DELETE && cx.has("recurse");
+
+    has_id || deletes_prefix || kv::names_stored_key(cx, path).await
 }
 
 /// Runs the handler of a request with its [`Context`]. Sets the common headers, and counts and logs the request.
