@@ -65,8 +65,13 @@ impl Floor {
         }
     }
 
-    /// Makes the indexes of the next run exceed this one.
+    /// Makes the indexes of the next run exceed this one, unless too few would remain.
     pub(super) fn reserve(&self, index: u64) {
+        // The next run would ignore the file, also for all other results.
+        if index + RESERVE > FLOOR_MAX {
+            return;
+        }
+
         self.reserved.send_if_modified(|reserved| {
             let is_short = *reserved < index + RESERVE / 2;
             if is_short {
@@ -114,6 +119,14 @@ mod tests {
     async fn format_1_is_read() {
         let content = include_str!("../../../../../compatibility/formats/consul-index-1.json");
         assert_eq!(floor_after(content), 31_800_000);
+    }
+
+    #[test]
+    fn one_high_index_leaves_the_floor_of_the_others() {
+        let floor = Floor::default();
+        floor.reserve(31_000_000);
+        floor.reserve(1_800_000_000);
+        assert_eq!(*floor.reserved.borrow(), 31_000_000 + RESERVE);
     }
 
     #[tokio::test]

@@ -67,7 +67,7 @@ impl Basis {
         let known = if self.known < RAISE_MAX { self.known } else { 0 };
 
         let mut revision = match self.previous {
-            Some(previous) if previous.hashes == hashes => previous.raised_to(known),
+            Some(previous) if previous.hashes == hashes => previous.raised_to(self.known),
             previous => {
                 // Another agent may have read its clock a little earlier.
                 let before_floor = self.floor.saturating_sub(FINGERPRINTS);
@@ -100,7 +100,11 @@ impl Revision {
 
     /// Whether a request with this index needs a new revision, although the result is unchanged.
     pub(super) fn is_behind(&self, known: u64) -> bool {
-        self.index < known && known < RAISE_MAX
+        if known < RAISE_MAX {
+            return self.index < known;
+        }
+        // Such an index raises none, but still counts as a conflict.
+        self.index < known & INDEX_MAX && !self.has_fingerprint_of(known) && self.conflicts <= CONFLICTS_MAX
     }
 
     pub(super) fn compare(&self, known: u64) -> Comparison {
@@ -151,7 +155,9 @@ impl Revision {
             return self;
         }
 
-        if self.has_fingerprint_of(known) {
+        if known >= RAISE_MAX {
+            self.conflicts += 1;
+        } else if self.has_fingerprint_of(known) {
             self.index = known;
         } else {
             self.index = next_index(known, self.hashes);

@@ -116,6 +116,7 @@ const PROXY: Shape = Object(&[
     ("LocalServicePort", Number),
     ("Mode", Text),
     ("MeshGateway", MESH_GATEWAY),
+    ("Expose", Object(&[("Checks", Flag)])),
     ("TransparentProxy", TRANSPARENT_PROXY),
     ("Upstreams", List(&UPSTREAM)),
 ]);

@@ -86,6 +86,13 @@ fn agents_with_different_results_report_the_conflict() {
 }
 
 #[test]
+fn watch_with_an_index_in_milliseconds_meets_the_conflict_too() {
+    let (mut first, mut second, mut known) = (Agent::default(), Agent::default(), 1_798_470_758_050);
+    let rounds: Vec<_> = (0..5).map(|_| [first.ask(1, &mut known), second.ask(2, &mut known)]).collect();
+    assert!(rounds[4].contains(&Conflicting), "{rounds:?}");
+}
+
+#[test]
 fn index_in_milliseconds_or_nanoseconds_rises_and_does_not_affect_other_clients() {
     for start in [1_798_000_000_000, 1_798_000_000_000_000_000, INDEX_MAX] {
         let (mut agent, mut known) = (Agent::default(), start);
