@@ -124,8 +124,10 @@ async fn node_address(agent: &Client) -> Result<IpAddr> {
 }
 
 async fn print_plan(engine: &Engine, node: IpAddr, out: &mut Output) -> Result {
-    let inventory = follower::read_once(engine).await.map_err(failed("Error listing the containers"))?;
-    let plan = Plan::new(&inventory, node);
+    let (inventory, failures) =
+        follower::read_once(engine).await.map_err(failed("Error listing the containers"))?;
+    let mut plan = Plan::new(&inventory, node);
+    plan.errors.extend(failures);
 
     let row = |wanted: &Wanted| {
         let Wanted { container, state, service, endpoint } = wanted;

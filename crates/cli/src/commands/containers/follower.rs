@@ -27,12 +27,20 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of inspections at a time. Each takes a connection.
 const INSPECTIONS_MAX: usize = 16;
 
-pub(super) async fn read_once(engine: &Engine) -> Result<Inventory, EngineError> {
-    let mut inventory = Inventory::default();
+/// Also returns a message for each container that cannot be inspected.
+pub(super) async fn read_once(engine: &Engine) -> Result<(Inventory, Vec<String>), EngineError> {
+    let (mut inventory, mut failures) = (Inventory::default(), Vec::new());
     for id in engine.list(Scope::Started).await? {
-        inventory.update(&id, engine.inspect(&id).await?);
+        match engine.inspect(&id).await {
+            Ok(found) => _ = inventory.update(&id, found),
+            Err(error) => failures.push(inspection_failure(&id, &error)),
+        }
     }
-    Ok(inventory)
+    Ok((inventory, failures))
+}
+
+fn inspection_failure(id: &str, error: &EngineError) -> String {
+    format!("cannot inspect the container {id:.12}: {error}")
 }
 
 /// The inventory stays as it is while the engine cannot be reached.
@@ -200,7 +208,7 @@ impl<'a> Session<'a> {
                 }
             }
             Err(error) => {
-                let problem = format!("cannot inspect the container {id:.12}: {error}");
+                let problem = inspection_failure(&id, &error);
                 self.failures.entry(id.clone()).or_default().set([problem]);
                 self.inspect_after(RETRY_INTERVAL, id);
             }
