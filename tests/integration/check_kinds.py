@@ -65,9 +65,8 @@ def single_attempts(agent):
     register(agent, "short", {"TCP": ":9", "OutputMaxSize": 6})
     assert expect(agent, "short", "critical") == "cannot"
 
-    late = {"TCP": ":9", "Interval": "1s", "FailuresBeforeWarning": 3, "FailuresBeforeCritical": 2}
-    answer = agent.send("PUT", "agent/service/register", {"Name": "late", "Check": late})
-    assert answer.status == 400 and "FailuresBeforeWarning" in answer.text, answer
+    register(agent, "late", {"TCP": ":9", "FailuresBeforeWarning": 3, "FailuresBeforeCritical": 2})
+    expect(agent, "late", "critical")
 
 
 def datagrams(agent):

@@ -128,10 +128,8 @@ impl Definition {
             if self.check_ids.contains(&check.name) || self.checks.iter().any(|own| own.name == check.name) {
                 return Err(InvalidConsulChecks::IdTaken(check.name).into());
             }
-            // As in Consul, it has no service to remove.
-            if self.is_node() {
-                check.remove_after = None;
-            }
+            // The node cannot be removed, and a client must not remove a service of the configuration.
+            check.remove_after = None;
 
             self.check_ids.push(check.name.clone());
             self.checks.push(check);

@@ -255,7 +255,7 @@ pub static GROUPS: &[Group] = &[
         agent("consul_config_dir", Type::Text,
             "directory with Consul's HCL and JSON files, whose services and checks become those of this node")
             .verbatim().reloads()
-            .flag("consul-config-dir", "PATH", "Read services from Consul's JSON files in this directory."),
+            .flag("consul-config-dir", "PATH", "Read services from Consul's HCL and JSON files in this directory."),
         agent("consul_datacenter", Type::Text, "name of the datacenter in Consul's API and DNS names; `site` replaces the default")
             .default("dc1")
             .flag("consul-datacenter", "NAME", "Use this name for the datacenter in Consul's API and DNS names. \

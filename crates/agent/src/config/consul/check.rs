@@ -135,8 +135,6 @@ pub(crate) enum InvalidConsulCheck {
     NoKind,
     #[error("a check with 'TTL' or an alias can be of no other kind; write two checks")]
     TwoKinds,
-    #[error("'FailuresBeforeWarning' is above 'FailuresBeforeCritical'; lower it")]
-    LateWarning,
     #[error("a check with 'TTL' makes no attempts; remove 'Interval'")]
     TtlWithInterval,
     #[error("set 'Interval' to a time above 0, such as \"10s\"")]
@@ -177,9 +175,6 @@ impl ConsulCheck {
             return Err(InvalidConsulCheck::CommandOfClient);
         }
         self.validate_targets()?;
-        if self.failures_before_warning.is_some_and(|count| count.get() > self.failures_before_critical) {
-            return Err(InvalidConsulCheck::LateWarning);
-        }
 
         let has_ttl = !self.ttl.to_std().is_zero();
         let (name, kind) = match (self.test()?, has_ttl, self.is_alias()) {
@@ -268,7 +263,10 @@ impl ConsulCheck {
             name: self.id.clone(),
             every: interval.max(EVERY_MIN),
             falls: self.failures_before_critical.max(1),
-            warns: self.failures_before_warning.map(NonZeroU32::get),
+            warns: self
+                .failures_before_warning
+                .map(NonZeroU32::get)
+                .filter(|count| *count <= self.failures_before_critical),
             rises: self.success_before_passing.max(1),
             timeout: if timeout.is_zero() { default_timeout } else { timeout },
             test,

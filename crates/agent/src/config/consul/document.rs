@@ -43,7 +43,10 @@ impl Document {
         let path: Arc<Path> = path.into();
 
         if text.trim().is_empty() {
-            document.warnings.push((Location::File(path), "the file is empty".to_owned()));
+            document.warnings.push((
+                Location::File(path),
+                "the file is empty; any services that it had are missing".to_owned(),
+            ));
             return Ok(document);
         }
 

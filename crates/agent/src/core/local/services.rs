@@ -275,8 +275,12 @@ impl Services {
         now: Instant,
     ) -> Result<(), RegistryError> {
         let definition = Definition::new(written, Origin::Client)?;
-        // The IDs of its checks are not tested: the configuration may have a new service with one of them.
         self.entries.check_room(&definition, node_checks).map_err(AdmissionError::from)?;
+        // The configuration may have a new check with one of its IDs. That is no reason to lose the service.
+        for conflict in self.entries.conflicts(&definition) {
+            let (id, error) = (definition.id(), conflict.error());
+            log::warn!(target: "agent", "reports may not reach a check of the registered service '{id}': {error}");
+        }
 
         log::info!(target: "agent", "restored the registered service '{}'", definition.id());
         self.insert(definition, now);
@@ -508,7 +512,7 @@ impl Services {
 
         self.telemetry.count(|agent| {
             agent.services = self.entries.len() as u64 - u64::from(self.entries.get(NODE_ID).is_some());
-            // No ID has a zero byte, so this is the first key of any later service.
+            // A zero byte at its end gives the lowest later ID.
             let own = (id.to_owned(), String::new())..(format!("{id}\0"), String::new());
             agent.service_checks.extract_if(own, |(_, name), _| !is_kept(name)).for_each(drop);
             for running in checks {

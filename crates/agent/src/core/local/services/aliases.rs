@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::Services;
 use super::entry::{Entry, RunningCheck};
 use crate::checks::outcome::Outcome;
-use crate::checks::service::{Kind, public_line};
+use crate::checks::service::Kind;
 use crate::config::service::NODE_ID;
 use crate::model::catalog::Catalog;
 use crate::model::node::Node;
@@ -128,8 +128,9 @@ impl Services {
 
     /// Only a change counts, because the metrics would count each update as a failure.
     fn record_alias(&mut self, owner: &str, index: usize, outcome: Outcome, now: Instant) {
-        let outcome = Outcome::new(outcome.status, public_line(&outcome.output));
-        if self.entries[owner].checks[index].state.outcome() != outcome {
+        let running = &self.entries[owner].checks[index];
+        let outcome = Outcome::new(outcome.status, running.check.public_error(&outcome.output));
+        if running.state.outcome() != outcome {
             self.record(owner, index, outcome, now);
         }
     }

@@ -110,6 +110,16 @@ fn node_is_no_service_and_leaves_nothing_with_its_last_check() {
 }
 
 #[test]
+fn added_check_does_not_remove_a_configured_service() {
+    let mut bench = Bench::start(&with_db(1), restored(&[]));
+    let time = "1m".parse().expect("a time");
+    bench.add_check("db", ConsulCheck { deregister_critical_service_after: time, ..ttl("lag") });
+    bench.now += 120 * SECOND;
+
+    assert_eq!(bench.statuses(), "db/lag=failing");
+}
+
+#[test]
 fn check_of_the_node_needs_room_and_a_free_id() {
     let mut settings = json!({"checks": [{"name": "disk", "run": "true"}]});
     settings["services"] = json!([{"name": "db", "port": 1, "checks": [{"ttl": "1h"}]}]);
