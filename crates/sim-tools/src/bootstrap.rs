@@ -116,7 +116,7 @@ fn measure(sim: &mut Sim, within: Duration) -> Measured {
     }
 }
 
-fn alive_members(node: &Node) -> usize {
+pub(crate) fn alive_members(node: &Node) -> usize {
     let gauges = node.gauges();
     gauges.members - gauges.leaving - gauges.failed - gauges.left
 }

@@ -5,6 +5,7 @@ mod bootstrap;
 mod coordinates;
 mod experiments;
 mod explore;
+mod fleet;
 mod lifeguard;
 mod state;
 mod sweep;
@@ -21,6 +22,7 @@ enum Command {
     Replay(explore::Replay),
     Spread(experiments::Spread),
     Bootstrap(bootstrap::Bootstrap),
+    Fleet(fleet::Fleet),
     Partition(experiments::Partition),
     Steady(experiments::Steady),
     State(state::State),
@@ -35,6 +37,7 @@ fn main() -> ExitCode {
         Command::Replay(replay) => return replay.run(),
         Command::Spread(spread) => spread.run(),
         Command::Bootstrap(bootstrap) => bootstrap.run(),
+        Command::Fleet(fleet) => fleet.run(),
         Command::Partition(partition) => partition.run(),
         Command::Steady(steady) => steady.run(),
         Command::State(state) => state.run(),

@@ -285,6 +285,21 @@ impl Sim {
         self.testbed.set_handling(at, time);
     }
 
+    /// Lets all nodes take turns on this many cores. Each message and each of its bytes then costs processor
+    /// time, and deadlines wait too. By default, work takes no time.
+    ///
+    /// # Panics
+    ///
+    /// Unless `cores` is above 0.
+    pub fn share_cores(&mut self, cores: f64) {
+        self.testbed.share_cores(cores);
+    }
+
+    /// The processor time that all nodes have used since the first [`Sim::share_cores`].
+    pub fn cpu_time(&self) -> Duration {
+        self.testbed.cpu_time()
+    }
+
     /// Sets how much faster than simulated time a node's clock runs, in parts per million. Values below
     /// -900,000 count as -900,000.
     pub fn set_pace(&mut self, at: NodeIndex, ppm: i32) {

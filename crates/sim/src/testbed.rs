@@ -5,6 +5,7 @@
 //! - `medium.rs` has the time and the schedule. It delays, duplicates and loses packets.
 //! - `streams.rs` has the connections. It retransmits their lost packets.
 //! - `host.rs` has one process, with its clock, deadline and socket buffers.
+//! - `processor.rs` has the cores, if the hosts share them.
 
 mod buffer;
 mod clock;
@@ -12,6 +13,7 @@ pub(crate) mod host;
 pub(crate) mod interface;
 mod medium;
 mod message;
+mod processor;
 pub(crate) mod recorder;
 mod streams;
 
@@ -29,8 +31,12 @@ use crate::testbed::host::{Host, HostState, Outgoing, Stall};
 use crate::testbed::interface::Firewall;
 use crate::testbed::medium::Medium;
 use crate::testbed::message::{EndId, Message, ResetReason, Scheduled, StreamItem};
+use crate::testbed::processor::Processor;
 use crate::testbed::recorder::{RawMessage, Recorder};
 use crate::testbed::streams::Streams;
+
+/// Most messages that a host reads in one turn on shared cores, like the driver in `serfdom`.
+const MESSAGES_PER_TURN: usize = 64;
 
 /// Hosts on a virtual network, each with one [`Machine`].
 ///
@@ -74,6 +80,8 @@ pub struct Testbed<M: Machine> {
     medium: Medium,
     streams: Streams,
     hosts: Vec<Host<M>>,
+    /// `None` while work takes no time.
+    processor: Option<Processor>,
     events: VecDeque<(NodeIndex, M::Event)>,
     /// Returns the time that the disk needs, if an event requests a write.
     write_time: fn(&M::Event) -> Option<Duration>,
@@ -111,6 +119,7 @@ impl<M: Machine + Debug> Testbed<M> {
             medium: Medium::new(random(seed, 0, 0)),
             streams: Streams::default(),
             hosts: Vec::new(),
+            processor: None,
             events: VecDeque::new(),
             write_time,
             recorder: None,
@@ -236,6 +245,16 @@ impl<M: Machine + Debug> Testbed<M> {
     /// default.
     pub fn set_handling(&mut self, at: NodeIndex, time: Duration) {
         self.hosts[at].set_handling_time(time);
+    }
+
+    /// Lets all hosts take turns on this many cores.
+    pub(crate) fn share_cores(&mut self, cores: f64) {
+        self.processor.get_or_insert_default().set_cores(cores);
+    }
+
+    /// The time that all hosts have used of the shared cores.
+    pub(crate) fn cpu_time(&self) -> Duration {
+        self.processor.as_ref().map_or(Duration::ZERO, Processor::used)
     }
 
     /// Sets how much faster than simulated time the clock of a host runs, in parts per million. Values below
@@ -417,6 +436,7 @@ impl<M: Machine + Debug> Testbed<M> {
                 self.hosts[at].clear_wake(time);
                 self.wake(at);
             }
+            Scheduled::Turn => self.run_turn(),
             Scheduled::Arrival(message) => self.receive(message),
             Scheduled::Retransmission(end) => self.streams.retransmit(&mut self.medium, end),
             Scheduled::Resume { at, stall } => {
@@ -452,7 +472,7 @@ impl<M: Machine + Debug> Testbed<M> {
         }
 
         let host = &mut self.hosts[at];
-        if host.reads_at_once(self.medium.now()) {
+        if self.processor.is_none() && host.reads_at_once(self.medium.now()) {
             self.deliver(at, message);
         } else if !host.hold_incoming(message) {
             self.medium.traffic.dropped += 1;
@@ -469,9 +489,19 @@ impl<M: Machine + Debug> Testbed<M> {
     }
 
     /// Passes one input to a machine: the next waiting message or, if there is none, an expired deadline.
+    /// On shared cores, the machine waits for its turn instead.
     fn wake(&mut self, at: NodeIndex) {
         let now = self.now();
         let host = &mut self.hosts[at];
+        if let Some(processor) = &mut self.processor
+            && host.next_work().is_some_and(|time| time <= now)
+        {
+            if let Some(time) = processor.enqueue(now, at) {
+                self.medium.plan(time, Scheduled::Turn);
+            }
+            return;
+        }
+
         if let Some(message) = host.take_incoming(now) {
             self.deliver(at, message);
         } else if host.is_due(now) {
@@ -479,6 +509,25 @@ impl<M: Machine + Debug> Testbed<M> {
         }
 
         self.plan_wake(at);
+    }
+
+    /// Lets the next host on the shared cores read its messages, and then handle its deadline.
+    fn run_turn(&mut self) {
+        let now = self.now();
+        if let Some(at) = self.processor.as_mut().and_then(|processor| processor.begin_turn(now)) {
+            for _ in 0..MESSAGES_PER_TURN {
+                let Some(message) = self.hosts[at].take_incoming(now) else { break };
+                self.deliver(at, message);
+            }
+            if self.hosts[at].is_due(now) {
+                self.deliver_timeout(at);
+            }
+            self.plan_wake(at);
+        }
+
+        if let Some(time) = self.processor.as_mut().and_then(|processor| processor.next_turn(now)) {
+            self.medium.plan(time, Scheduled::Turn);
+        }
     }
 
     fn plan_wake(&mut self, at: NodeIndex) {
@@ -545,13 +594,21 @@ impl<M: Machine + Debug> Testbed<M> {
 
     /// Passes an input to a machine, unless it is down.
     pub(crate) fn input(&mut self, at: NodeIndex, input: Input<'_, M::Command>) {
+        if let Some(processor) = &mut self.processor {
+            processor.charge_input(self.medium.now(), &input);
+        }
         self.with_machine(at, |machine, now| machine.handle(now, input));
     }
 
     /// Performs all outputs of a machine.
     fn drain(&mut self, at: NodeIndex) {
         while let Some(machine) = self.hosts[at].machine_mut() {
-            match machine.poll() {
+            let output = machine.poll();
+            if let Some(processor) = &mut self.processor {
+                processor.charge_output(self.medium.now(), &output);
+            }
+
+            match output {
                 Output::Datagram(datagram) => self.send(at, Outgoing::Datagram(datagram)),
                 Output::Stream { id, action } => self.send(at, Outgoing::Stream { id, action }),
                 Output::Event(event) => self.report(at, event),

@@ -9,6 +9,8 @@ use crate::network::NodeIndex;
 pub(super) enum Scheduled {
     /// A machine has a waiting message or a deadline.
     Wake(NodeIndex),
+    /// The next waiting host gets the shared cores.
+    Turn,
     /// A message reaches its host.
     Arrival(Message),
     /// An end of a connection sends its lost packets again.

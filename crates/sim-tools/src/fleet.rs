@@ -1,0 +1,169 @@
+//! A cluster whose hosts are short of processor time: it starts, loses a tenth, and gets it back.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+use serfdom_proto::serf::state::Write;
+use serfdom_proto::serf::{Command, Config, Event, MemberEventKind, Node, Outcome};
+use serfdom_sim::{NodeIndex, Sim};
+
+use crate::bootstrap::alive_members;
+use crate::sweep::{Row, Sweep, mean};
+
+/// All nodes join this many of the first ones.
+const SEEDS: usize = 3;
+/// The size of three services.
+const STATE_BYTES: usize = 150;
+const START_PAUSE: Duration = Duration::from_millis(5);
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+/// A step ends after this simulated time, even if the nodes do not agree.
+const TIME_LIMIT: Duration = Duration::from_secs(120);
+/// The costs of a step include this time after it.
+const AFTERMATH: Duration = Duration::from_secs(15);
+
+/// Start nodes that share a few cores, kill a tenth, and start it again. Measure each step
+#[derive(Debug, Args)]
+pub(crate) struct Fleet {
+    /// Numbers of nodes
+    #[arg(long, value_delimiter = ',', default_value = "100,300,1000", value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(10..))]
+    sizes: Vec<usize>,
+    /// Cores that all nodes share
+    #[arg(long, default_value_t = 2.0, value_parser = parse_cores)]
+    cores: f64,
+    #[command(flatten)]
+    sweep: Sweep,
+}
+
+fn parse_cores(text: &str) -> Result<f64, &'static str> {
+    text.parse().ok().filter(|cores| *cores >= 0.001).ok_or("expected a number of at least 0.001")
+}
+
+/// The result of one step.
+#[derive(Debug)]
+struct Step {
+    /// Seconds until all running nodes have the same members and states. `None` after [`TIME_LIMIT`].
+    agreement: Option<f64>,
+    /// Seconds of processor time of all nodes.
+    cpu: f64,
+    /// Datagrams and full states that each node has sent.
+    datagrams: f64,
+    full_states: f64,
+    /// Reports of a failure of a running node.
+    false_failures: usize,
+}
+
+impl Fleet {
+    pub(crate) fn run(&self) {
+        self.sweep.sweep(&self.sizes, |nodes, seed| measure(seed, *nodes, self.cores), columns);
+    }
+}
+
+fn columns(nodes: &usize, runs: &[[Step; 3]]) -> Row {
+    let false_failures: usize = runs.iter().flatten().map(|step| step.false_failures).sum();
+    vec![
+        ("nodes", json!(nodes)),
+        ("start, s", mean(runs, |[start, ..]| start.agreement)),
+        ("start, CPU s", mean(runs, |[start, ..]| Some(start.cpu))),
+        ("datagrams/node", mean(runs, |[start, ..]| Some(start.datagrams))),
+        ("full states/node", mean(runs, |[start, ..]| Some(start.full_states))),
+        ("kill, s", mean(runs, |[_, kill, _]| kill.agreement)),
+        ("kill, CPU s", mean(runs, |[_, kill, _]| Some(kill.cpu))),
+        ("return, s", mean(runs, |[.., back]| back.agreement)),
+        ("return, CPU s", mean(runs, |[.., back]| Some(back.cpu))),
+        ("false failures", json!(false_failures)),
+    ]
+}
+
+fn measure(seed: u64, nodes: usize, cores: f64) -> [Step; 3] {
+    let mut run = Run { sim: Sim::new(seed), false_failures: 0 };
+    run.sim.share_cores(cores);
+
+    let tenth = nodes - nodes / 10..nodes;
+    [
+        run.step(|run| run.start(0..nodes)),
+        run.step(|run| tenth.clone().for_each(|at| run.sim.kill(at))),
+        run.step(|run| run.start(tenth.clone())),
+    ]
+}
+
+struct Run {
+    sim: Sim,
+    false_failures: usize,
+}
+
+impl Run {
+    fn step(&mut self, change: impl FnOnce(&mut Self)) -> Step {
+        let began = self.sim.now();
+        let cpu_before = self.sim.cpu_time();
+        let datagrams_before = self.sim.traffic.datagrams;
+        let states_before = self.full_states();
+        self.false_failures = 0;
+
+        change(self);
+        while !self.agrees() && self.sim.now().since(began) < TIME_LIMIT {
+            self.wait(POLL_PAUSE);
+        }
+        let agreement = self.agrees().then(|| self.sim.now().since(began).as_secs_f64());
+        self.wait(AFTERMATH);
+
+        let nodes = self.sim.node_count() as f64;
+        Step {
+            agreement,
+            cpu: (self.sim.cpu_time() - cpu_before).as_secs_f64(),
+            datagrams: (self.sim.traffic.datagrams - datagrams_before) as f64 / nodes,
+            full_states: self.full_states().saturating_sub(states_before) as f64 / nodes,
+            false_failures: self.false_failures,
+        }
+    }
+
+    fn full_states(&self) -> u64 {
+        self.sim.nodes().map(|node| node.gossip().stats().states_sent).sum()
+    }
+
+    fn start(&mut self, nodes: Range<NodeIndex>) {
+        for at in nodes {
+            if at < self.sim.node_count() {
+                self.sim.start(at).expect("the node has run before");
+            } else {
+                self.sim.add(Config { awaits_join: true, ..Sim::lan(at) }).expect("the profile is valid");
+            }
+
+            let write = Write::member_state([("services".to_owned(), Some(vec![b's'; STATE_BYTES]))]);
+            self.sim.command(at, |id| Command::Write { id, write });
+            if at > 0 {
+                self.join(at);
+            }
+            self.wait(START_PAUSE);
+        }
+    }
+
+    fn join(&mut self, at: NodeIndex) {
+        let peers = (0..SEEDS.min(at)).map(|seed| self.sim.peer(seed)).collect();
+        self.sim.command(at, |id| Command::Join { id, peers, ignore_old: false });
+    }
+
+    fn wait(&mut self, time: Duration) {
+        let until = self.sim.now() + time;
+        while let Some((at, event)) = self.sim.advance(until) {
+            match event {
+                Event::Member(event) if event.kind == MemberEventKind::Failed => {
+                    let is_reported =
+                        |node: &&Node| event.members.iter().any(|it| it.name == node.config().gossip.name);
+                    self.false_failures += self.sim.nodes().filter(is_reported).count();
+                }
+                Event::Done { outcome: Outcome::Joined { contacted, .. }, .. } if contacted.is_empty() => {
+                    self.join(at);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn agrees(&self) -> bool {
+        let running = self.sim.nodes().count();
+        let digests = self.sim.nodes().next().map(Node::state_digests);
+        self.sim.nodes().all(|node| alive_members(node) == running && Some(node.state_digests()) == digests)
+    }
+}
