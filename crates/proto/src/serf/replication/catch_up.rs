@@ -16,11 +16,13 @@ use crate::serf::members::table::{Record, Table};
 use crate::serf::replication::kinship::Kinship;
 use crate::serf::replication::repair::Source;
 use crate::serf::replication::sets::Set;
-use crate::swim::{Backoff, Instant, Name, Peer};
+use crate::swim::{Backoff, Instant, Name, Peer, Severity};
 
 /// The first pause between two rounds of questions. It doubles with each round, as does the number of peers.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 const DOUBLINGS_MAX: u32 = 5;
+/// After this many stream timeouts without progress, the live peers that are left count as silent.
+const STALLED_TIMEOUTS: u32 = 6;
 
 /// The members and seeds that this node has heard of, but does not list.
 #[derive(Debug, Clone, Copy, Default)]
@@ -58,6 +60,8 @@ pub(super) struct CatchUp {
     consulted: [BTreeMap<Name, usize>; 4],
     /// The members and seeds that this node knew of in its last round.
     size: Option<usize>,
+    /// The first round since a further peer was consulted, or a repair brought news.
+    stalled_since: Option<Instant>,
     rounds: u32,
     next_round: Option<Instant>,
 }
@@ -86,6 +90,7 @@ impl CatchUp {
         self.given_up.clear();
         self.was_complete = is_complete;
         self.rounds = 0;
+        self.stalled_since = None;
     }
 
     /// Ends the wait for silent members and seeds. The live members are still asked.
@@ -119,8 +124,15 @@ impl CatchUp {
         if !source.is_behind {
             self.complete(set);
         } else if let Some(size) = source.size.filter(|_| !self.is_caught_up(set)) {
-            self.consulted[set as usize].insert(source.peer.name().into(), size);
+            let is_new = self.consulted[set as usize].insert(source.peer.name().into(), size).is_none();
+            if is_new {
+                self.record_progress();
+            }
         }
+    }
+
+    pub(super) fn record_progress(&mut self) {
+        self.stalled_since = None;
     }
 
     /// For peers that have not caught up either: the members and seeds that this node knows of. 0 if it cannot tell.
@@ -133,6 +145,7 @@ impl CatchUp {
     pub(super) fn schedule(&mut self, now: Instant, cluster: Cluster) {
         if cluster != Cluster::Complete || self.behind() == 0 {
             self.next_round = None;
+            self.stalled_since = None;
         } else {
             self.next_round.get_or_insert(now);
         }
@@ -158,6 +171,7 @@ impl CatchUp {
         self.size = count_cluster(table, kinship, unlisted);
         let peers_max = 1 << self.rounds.min(DOUBLINGS_MAX);
         self.next_round = Some(cx.now() + Backoff::doubling(PAUSE_MIN, DOUBLINGS_MAX).after(self.rounds));
+        self.end_stalled_waits(cx, table, kinship, unlisted);
         if is_repairing {
             return Vec::new();
         }
@@ -193,6 +207,33 @@ impl CatchUp {
 
         self.ask_for_parts(cx, table, &mut peers, peers_max);
         peers
+    }
+
+    /// A live peer can withhold its entries for ever. An operator ends that wait. With roles a majority does too, or
+    /// one stolen member could keep a cluster from starting.
+    fn end_stalled_waits(&mut self, cx: &mut Context, table: &Table, kinship: &Kinship, unlisted: Unlisted) {
+        let stalled = cx.now().since(*self.stalled_since.get_or_insert_with(|| cx.now()));
+        if stalled < cx.config().gossip.stream_timeout.saturating_mul(STALLED_TIMEOUTS) {
+            return;
+        }
+
+        let before = self.behind();
+        if self.is_accepted || (cx.enforces_roles() && self.has_majority(kinship, unlisted)) {
+            self.complete(Set::Values);
+        }
+        let (present, _) = kinship.count_members(table);
+        for set in [Set::MemberStates, Set::Parts] {
+            if cx.enforces_roles() && 2 * (1 + self.consulted[set as usize].len()) > present {
+                self.complete(set);
+            }
+        }
+
+        if self.behind() != before {
+            let text = format_args!(
+                "this node no longer waits for the members that sent no state for {stalled:.0?}"
+            );
+            cx.log(Severity::Warn, text);
+        }
     }
 
     /// Only some members may keep parts. If the round has none of them, this adds some.

@@ -4,7 +4,7 @@ use serfdom_proto::serf::snapshot::Replay;
 use serfdom_proto::serf::state::{Decision, StateError, Write};
 use serfdom_proto::serf::{Command, Config};
 use serfdom_proto::swim::{SeedCommand, SeedOrigin, SeedPurpose, SeedSettings, SeedState};
-use serfdom_sim::{NodeIndex, Sim};
+use serfdom_sim::{Fault, NodeIndex, Sim};
 
 use crate::state::{SECOND, await_agreement, decide, newcomer, node, put, status, value, with_disk, write};
 
@@ -113,4 +113,20 @@ fn lone_node_with_a_damaged_disk_serves_but_does_not_vouch() {
     sim.run(SECOND);
     sim.start(0).unwrap();
     assert!(status(sim, 0).is_confirmed);
+}
+
+#[test]
+fn operator_ends_the_wait_for_a_live_member_that_sends_no_values() {
+    let sim = &mut cluster_with_snapshots(2);
+    sim.kill(0);
+    write(sim, 1, Write::put("large", vec![0; 3000])).unwrap();
+    sim.network.faults.insert(1, Fault { refuses_streams: true, ..Fault::default() });
+    sim.start(0).unwrap();
+    sim.join(1, 0);
+    sim.run(120 * SECOND);
+    assert!(!status(sim, 0).is_confirmed);
+
+    decide(sim, 0, Decision::Accept).unwrap();
+
+    assert!(sim.until(2 * SECOND, SECOND, |sim| status(sim, 0).is_confirmed));
 }

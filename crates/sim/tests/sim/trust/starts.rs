@@ -5,7 +5,7 @@ use std::time::Duration;
 use serfdom_proto::serf::state::Write;
 use serfdom_proto::serf::trust::{AdminKey, Credential, TrustError};
 use serfdom_proto::serf::{Config, ConfigError, Readiness};
-use serfdom_sim::{ModelSignatures, NodeIndex, Sim};
+use serfdom_sim::{Fault, ModelSignatures, NodeIndex, Sim};
 
 use crate::trust::{
     SECOND, add_newcomer, add_record, admin, await_agreement, begin_write, cluster, credential_of,
@@ -129,4 +129,20 @@ fn member_of_another_admin_key_does_not_keep_a_node_from_catching_up() {
     restart(sim, 0, 1);
     assert!(sim.until(10 * SECOND, SECOND, |sim| node(sim, 0).values_status().is_confirmed));
     write(sim, 0, Write::put("config/x", "1"));
+}
+
+#[test]
+fn member_that_withholds_its_values_does_not_keep_a_majority_from_catching_up() {
+    let sim = &mut cluster(4);
+    (0..3).for_each(|at| sim.power_off(at));
+    write(sim, 3, Write::put("status/3", vec![0; 3000]));
+    sim.network.faults.insert(3, Fault { refuses_streams: true, ..Fault::default() });
+    (0..3).for_each(|at| restart(sim, at, 0));
+    let confirmed = |sim: &Sim| (0..3).filter(|at| node(sim, *at).values_status().is_confirmed).count();
+    sim.join(3, 0);
+
+    sim.run(30 * SECOND);
+    assert_eq!(confirmed(sim), 0);
+
+    assert!(sim.until(60 * SECOND, SECOND, |sim| confirmed(sim) == 3));
 }

@@ -507,6 +507,9 @@ impl Replica {
         }
 
         if !is_fetched {
+            if has_news && !self.catch_up.is_caught_up(set) {
+                self.catch_up.record_progress();
+            }
             let completed =
                 self.repairs[set as usize].receive_page(cx, self.sets.store(set).index(), next, has_news);
             self.end_repair(cx, table, set, completed);
