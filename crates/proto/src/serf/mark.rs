@@ -24,7 +24,7 @@ const REACHABILITY: u8 = 1;
 const STATE: u8 = 2;
 /// The node is an agent, whose requests are the calls of other agents.
 const CALLS: u8 = 4;
-/// The node knows cluster IDs, forgets deletions, and keeps the further parts of member states.
+/// The node knows cluster IDs, forgets deletions, keeps the further parts of member states, and compares member lists.
 const LINEAGE: u8 = 8;
 /// The version of the agent precedes the mark.
 const VERSION: u8 = 16;

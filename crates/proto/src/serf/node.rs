@@ -848,6 +848,7 @@ impl Machine for Node {
 
     fn handle(&mut self, now: Instant, input: Input<'_, Command>) {
         self.cx_mut().set_now(now);
+        self.cx_mut().strain = self.gossip.strain(now);
 
         let is_timeout = matches!(input, Input::Timeout);
         match input {

@@ -93,6 +93,7 @@ fn to_event(notification: &Notification<'_>) -> Option<Event> {
         | Notification::LostUnconfirmed(_)
         | Notification::AnsweredOnlyByStream(_)
         | Notification::UnknownPeer(_)
+        | Notification::ExchangedInSurge { .. }
         | Notification::SiteLost { .. }
         | Notification::SiteAnswered(_)
         | Notification::Dead { .. }

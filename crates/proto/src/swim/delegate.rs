@@ -110,6 +110,12 @@ pub trait Delegate {
         false
     }
 
+    /// Whether a member compares member lists while many members join.
+    #[doc(hidden)]
+    fn reads_list_digests(&self, member: &Identity) -> bool {
+        false
+    }
+
     /// A message for the target of a probe, which travels in the datagram of the ping.
     fn probe_attachment(&mut self, target: &Identity) -> Option<Vec<u8>> {
         None
@@ -243,6 +249,9 @@ pub enum Notification<'a> {
     /// A member has answered a probe on a stream, but none of its datagrams.
     #[doc(hidden)]
     AnsweredOnlyByStream(&'a Member),
+    /// During a surge of joins, this node has merged the reply of this member to a push/pull.
+    #[doc(hidden)]
+    ExchangedInSurge { member: &'a Member, join: bool },
     /// The members of another site do not answer, apart from the exception. Repeated if that changes.
     #[doc(hidden)]
     SiteLost { site: &'a Name, exception: Option<&'a Name> },

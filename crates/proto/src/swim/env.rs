@@ -8,6 +8,7 @@ use core::{fmt, mem};
 
 use crate::swim::command::{CommandId, Event, Outcome};
 use crate::swim::config::Config;
+use crate::swim::load::Load;
 use crate::swim::log::{Notice, Severity, Topic, TopicLimiter};
 use crate::swim::machine::{Output, Reason};
 use crate::swim::rng::Rng;
@@ -32,6 +33,7 @@ pub(crate) struct Env {
     pub(crate) rng: Rng,
     pub(crate) timers: TimeMap<Timer>,
     pub(crate) stats: Stats,
+    pub(crate) load: Load,
     config: Config,
     now: Instant,
     /// How far the [probe time](Env::probe_time) is ahead of `now`.
@@ -53,6 +55,7 @@ impl Env {
             rng,
             timers: TimeMap::default(),
             stats: Stats::default(),
+            load: Load::default(),
             config,
             now,
             probe_lead: Duration::ZERO,
@@ -70,6 +73,13 @@ impl Env {
 
     pub(crate) fn set_time(&mut self, now: Instant) {
         self.now = now;
+    }
+
+    /// Measures how late the first deadline is, if it has passed.
+    pub(crate) fn measure_load(&mut self, members: usize) {
+        if let Some((due, _)) = self.timers.first().filter(|(due, _)| *due <= self.now) {
+            self.load.record(&self.config, members, self.now.since(due));
+        }
     }
 
     /// The time that selects the target of a probe. It follows the clock of the cluster that is furthest ahead. Each

@@ -11,6 +11,7 @@ mod reachability;
 mod restarts;
 mod sites;
 mod streams;
+mod surges;
 
 use alloc::vec::Vec;
 
@@ -32,6 +33,7 @@ use crate::swim::env::Env;
 use crate::swim::exchange::join::Joins;
 use crate::swim::exchange::schedule::PushPullSchedule;
 use crate::swim::exchange::streams::Streams;
+use crate::swim::exchange::surge::Surge;
 use crate::swim::identity::Name;
 use crate::swim::link::exposure::warn_of_exposure;
 use crate::swim::link::keyring::Keyring;
@@ -107,6 +109,7 @@ pub struct Gossip {
     streams: Streams,
     joins: Joins,
     push_pulls: PushPullSchedule,
+    surge: Surge,
     pending: PendingCommands,
 }
 
@@ -170,6 +173,7 @@ impl Gossip {
             streams: Streams::default(),
             joins: Joins::default(),
             push_pulls: PushPullSchedule::default(),
+            surge: Surge::default(),
             pending: PendingCommands::default(),
         };
 
@@ -191,6 +195,7 @@ impl Gossip {
         self.env.set_time(cx.now());
         match input {
             Input::Timeout => {
+                self.env.measure_load(self.view.members().known());
                 while let Some((due, timer, ())) = self.env.timers.pop_if(|due| due <= cx.now()) {
                     self.handle_timer(cx, due, timer);
                 }
@@ -270,6 +275,8 @@ impl Gossip {
             Timer::GossipTick => self.run_gossip_round(cx, Phase::Repair),
             Timer::UrgentGossip => self.run_gossip_round(cx, Phase::Urgent),
             Timer::PushPull => self.begin_periodic_push_pull(),
+            Timer::SurgeDigest => self.send_list_digest(cx),
+            Timer::SurgePull => self.pull_withheld_joins(),
             Timer::Verification => self.dial_unverified(),
             Timer::Claimants => {
                 let accusations = self.recovery.invite_claimants(&self.env, self.view.members());
@@ -299,6 +306,10 @@ impl Gossip {
         }
 
         let members = self.view.members();
+        // Between sites, bytes are scarcer than processor time.
+        let is_busy = self.env.load.is_overloaded() || self.surge.is_running(self.env.now());
+        self.link.suspend_compression(is_busy && !members.has_remote_sites());
+
         self.prober.schedule(&mut self.env, members);
         let is_gossiping = self.disseminator.schedule(&mut self.env, cx, &self.view);
         if is_gossiping {

@@ -48,6 +48,7 @@ mod gossip;
 mod identity;
 mod limits;
 mod link;
+mod load;
 mod log;
 pub mod machine;
 mod member;
@@ -100,6 +101,7 @@ pub(crate) use contacts::{Callee, ContactReason, Contacts, Occupant, Others, Ros
 pub(crate) use cx::Cx;
 pub(crate) use dissemination::fair_share::FairScheduler;
 pub(crate) use link::sealer::usual_room;
+pub(crate) use load::{SMALL_CLUSTER, Strain};
 pub(crate) use log::TopicLimiter;
 pub(crate) use machine::EVENTS_KEPT;
 pub(crate) use members::sites::Place;

@@ -40,6 +40,10 @@ pub(crate) enum Timer {
     /// The next urgent round, which does not wait for the gossip tick.
     UrgentGossip,
     PushPull,
+    /// The next digest of the member list (`exchange/surge.rs`).
+    SurgeDigest,
+    /// The push/pull with a peer whose digest has shown further members.
+    SurgePull,
     Verification,
     /// Nodes that claim the names of dead members may take them over (`detector/recovery.rs`).
     Claimants,
@@ -63,7 +67,7 @@ impl Timer {
             Self::Suspicion(_) | Self::Verdict(_) | Self::Pause(_) | Self::Claimants => Reason::Suspicion,
             Self::GossipTick | Self::UrgentGossip | Self::Reports | Self::StateGossip(_) => Reason::Gossip,
             Self::Introduction => Reason::Gossip,
-            Self::PushPull => Reason::PushPull,
+            Self::PushPull | Self::SurgeDigest | Self::SurgePull => Reason::PushPull,
             Self::Stream(_) => Reason::Stream,
             Self::Command(_) | Self::JoinAgain(_) | Self::JoinRetry(_) => Reason::Command,
         }

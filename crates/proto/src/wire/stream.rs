@@ -68,6 +68,10 @@ pub struct PushPull<'a> {
 }
 
 impl<'a> PushPull<'a> {
+    pub(crate) fn node_count(&self) -> usize {
+        self.count
+    }
+
     /// The nodes in the order sent. Every entry was validated on receipt.
     pub fn nodes(&self) -> impl Iterator<Item = NodeState<'a>> + use<'a> {
         let mut r = Reader::new(self.nodes);

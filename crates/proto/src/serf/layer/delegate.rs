@@ -51,6 +51,9 @@ impl Delegate for Layer {
             Notification::AnsweredOnlyByStream(member) => {
                 self.replica.probed_by_stream(&mut self.cx, self.members.table(), &member.name);
             }
+            Notification::ExchangedInSurge { member, join } => {
+                self.replica.exchanged_in_surge(&mut self.cx, self.members.table(), &member.name, join);
+            }
             Notification::UnknownPeer(peer) => {
                 self.recovery.pinged_by_unknown_peer(&self.cx, self.members.table(), peer);
             }
@@ -118,6 +121,10 @@ impl Delegate for Layer {
 
     fn reads_parts(&self, member: &Identity) -> bool {
         mark::has_parts(&member.meta)
+    }
+
+    fn reads_list_digests(&self, member: &Identity) -> bool {
+        mark::has_lineage(&member.meta)
     }
 
     fn probe_attachment(&mut self, target: &Identity) -> Option<Vec<u8>> {

@@ -6,6 +6,7 @@ use crate::serf::events::{self, check_length};
 use crate::serf::extension::{self, Header};
 use crate::serf::keys::operation::KeyOperation;
 use crate::serf::members::intents::IntentSource;
+use crate::serf::members::joins_in_surge;
 use crate::serf::members::name_conflict;
 use crate::serf::message::Certificate;
 use crate::serf::output::broadcast::QueueKind;
@@ -59,7 +60,9 @@ impl Layer {
             }
             MessageKind::Join => {
                 let join = Join::read(reader)?;
-                (QueueKind::Intent, self.members.apply_join(&mut self.cx, &join, IntentSource::Message))
+                let is_withheld = joins_in_surge(&self.cx, self.members.table(), join.node);
+                let is_new = self.members.apply_join(&mut self.cx, &join, IntentSource::Message);
+                (QueueKind::Intent, is_new && !is_withheld)
             }
             MessageKind::UserEvent => {
                 let event = UserEvent::read(reader)?;

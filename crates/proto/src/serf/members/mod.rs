@@ -573,6 +573,17 @@ pub(crate) fn left_members<'a>(state: &PushPull<'a>) -> LeftMembers<'a> {
     left
 }
 
+/// Whether a member is one of very many that are joining. Full states and repairs then replace the gossip about it.
+pub(crate) fn joins_in_surge(cx: &Context, table: &Table, name: &[u8]) -> bool {
+    let is_joining = |record: &Record| match record.status() {
+        Status::Alive => cx.now().since(record.condition().since) < cx.config().gossip.stream_timeout,
+        // Its join intent refutes a leave.
+        Status::Leaving => false,
+        Status::None | Status::Failed | Status::Left => true,
+    };
+    cx.strain.is_surge && table.get(name).is_none_or(is_joining)
+}
+
 /// Whether the return of this member counts as a flap.
 fn is_flap(cx: &Context, record: &Record) -> bool {
     let is_recent = |since| cx.now().since(since) < cx.config().flap_timeout;

@@ -162,7 +162,9 @@ impl FirstState {
             || self.is_stale
             || (!self.has_second_state && self.is_outgrown(cx, table, cutoff));
         let has_source = self.unknown_peer.is_some() || (needs_state && table.has_alive_peers(cx.name()));
-        if !has_source || !cx.is_probing() {
+        // A surge has its own push/pulls.
+        let is_covered = cx.strain.is_surge && self.is_merged() && !self.is_stale;
+        if !has_source || is_covered || !cx.is_probing() {
             self.next_fetch = None;
             return;
         }

@@ -4,6 +4,8 @@
 //! the entries of all live peers. For shared values, these must outnumber the silent members and seeds. Until then it
 //! asks more and more peers for their digests.
 //!
+//! In a large cluster, only the first few nodes by name ask many peers at once. The others catch up with them.
+//!
 //! A complete disk makes the values readable before that. It is no proof for others: the disk may be old.
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -16,11 +18,14 @@ use crate::serf::members::table::{Record, Table};
 use crate::serf::replication::kinship::Kinship;
 use crate::serf::replication::repair::Source;
 use crate::serf::replication::sets::Set;
-use crate::swim::{Backoff, Instant, Name, Peer, Severity};
+use crate::swim::{Backoff, Instant, Name, Peer, SMALL_CLUSTER, Severity};
 
 /// The first pause between two rounds of questions. It doubles with each round, as does the number of peers.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 const DOUBLINGS_MAX: u32 = 5;
+/// The nodes of a large cluster that ask all peers soon. Their first round has a further question for this many members.
+const QUESTIONERS: usize = 4;
+const MEMBERS_PER_QUESTION: usize = 256;
 /// After this many stream timeouts without progress, the live peers that are left count as silent.
 const STALLED_TIMEOUTS: u32 = 6;
 
@@ -169,7 +174,12 @@ impl CatchUp {
         }
 
         self.size = count_cluster(table, kinship, unlisted);
-        let peers_max = 1 << self.rounds.min(DOUBLINGS_MAX);
+        let mut peers_max = 1 << self.rounds.min(DOUBLINGS_MAX);
+        if self.is_accepted || asks_many(cx, table) {
+            peers_max *= 1 + table.present() / MEMBERS_PER_QUESTION;
+        } else if self.rounds > 1 {
+            (peers_max, self.rounds) = (1, DOUBLINGS_MAX);
+        }
         self.next_round = Some(cx.now() + Backoff::doubling(PAUSE_MIN, DOUBLINGS_MAX).after(self.rounds));
         self.end_stalled_waits(cx, table, kinship, unlisted);
         if is_repairing {
@@ -269,6 +279,12 @@ impl CatchUp {
         let of_peers = consulted.values().max().map_or(0, |size| size.saturating_sub(unlisted.dismissed));
         2 * (1 + consulted.len()) > own.max(of_peers)
     }
+}
+
+/// Whether this node asks many peers in each round.
+fn asks_many(cx: &Context, table: &Table) -> bool {
+    let mut earlier = table.iter().filter(|record| extension::is_reader(record) && record.name() < cx.name());
+    table.present() <= SMALL_CLUSTER || earlier.nth(QUESTIONERS - 1).is_none()
 }
 
 /// The members and seeds that may have values, this node included. `None` while its seeds are being tried.

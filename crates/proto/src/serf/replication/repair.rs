@@ -46,6 +46,8 @@ pub(super) struct Repairs {
     last_source: Option<Name>,
     /// Whether the digest of another peer has differed since that repair began.
     has_waiting_peer: bool,
+    /// The number of joins when the last repair began.
+    joins: u64,
 }
 
 #[derive(Debug)]
@@ -96,6 +98,7 @@ impl Repairs {
             unanswered_since: None,
             last_source: None,
             has_waiting_peer: false,
+            joins: 0,
         }
     }
 
@@ -140,7 +143,11 @@ impl Repairs {
     }
 
     fn pause(&self, cx: &Context) -> Duration {
-        Backoff::doubling(cx.config().gossip.probe_timeout / PAUSE_PART, DOUBLINGS_MAX).after(self.fruitless)
+        let gossip = &cx.config().gossip;
+        let usual = Backoff::doubling(gossip.probe_timeout / PAUSE_PART, DOUBLINGS_MAX).after(self.fruitless);
+        let is_in_flux = cx.strain.is_surge && self.set == Set::MemberStates;
+        let in_surge = if is_in_flux { gossip.probe_timeout } else { Duration::ZERO };
+        usual.max(in_surge).max(cx.strain.margin.saturating_mul(2))
     }
 
     /// Records that a peer has the same digest, so no lasting cause makes digests differ.
@@ -149,20 +156,36 @@ impl Repairs {
         self.unanswered_since = None;
     }
 
+    /// Whether a member has joined since the last repair began.
+    pub(super) fn has_new_members(&self, cx: &Context) -> bool {
+        self.joins != cx.stats.joins
+    }
+
     pub(super) fn begin(&mut self, cx: &mut Context, source: Source) {
+        let id = cx.rng.next_u64();
+        let request = encode(cx, Kind::SumsRequest, id, self.set, &true);
+        cx.send_reliably(source.peer.clone(), request, id);
+        self.record_begin(cx, id, source, None);
+    }
+
+    /// Begins with a pull of all buckets. That saves two streams if most of them differ. It cannot take over a floor.
+    pub(super) fn begin_without_sums(&mut self, cx: &mut Context, index: &Index, source: Source) {
+        self.record_begin(cx, 0, source, Some([Span { first: 0, last: u64::MAX }].into()));
+        self.pull(cx, index);
+    }
+
+    fn record_begin(&mut self, cx: &mut Context, id: u64, source: Source, remaining: Option<VecDeque<Span>>) {
         cx.stats.state_repairs += 1;
         self.last_source.clone_from(&source.peer.name);
         self.has_waiting_peer = false;
         self.unanswered_since.get_or_insert_with(|| cx.now());
-        let id = cx.rng.next_u64();
-        let request = encode(cx, Kind::SumsRequest, id, self.set, &true);
-        cx.send_reliably(source.peer.clone(), request, id);
+        self.joins = cx.stats.joins;
 
         let timeout = cx.config().gossip.stream_timeout;
         self.running = Some(Repair {
             id,
             source,
-            remaining: None,
+            remaining,
             pulled_until: 0,
             has_news: false,
             doubtful: BTreeSet::new(),

@@ -1,10 +1,12 @@
 //! [`Replica`]: the coordinator of the replicated state of one node.
 //!
 //! This file has its reads, writes and deadlines. `receive` handles messages, `upkeep` the decisions about the whole
-//! store, `trust` the records, and `restarts` what a node passes to its successor.
+//! store, `trust` the records, `surges` the joins of very many members, and
+//! `restarts` what a node passes to its successor.
 
 mod receive;
 mod restarts;
+mod surges;
 mod trust;
 mod upkeep;
 

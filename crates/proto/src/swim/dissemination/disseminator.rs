@@ -127,7 +127,7 @@ impl Disseminator {
             return false;
         }
 
-        env.set_tick(Timer::GossipTick, env.config().gossip_interval);
+        env.set_tick(Timer::GossipTick, env.load.pause(env.config(), env.config().gossip_interval));
         self.schedule_urgent_round(env, cx);
         true
     }
@@ -143,10 +143,11 @@ impl Disseminator {
         // Membership changes do not wait for credit. If the queue never empties, some members miss a join
         // until the next push/pull.
         let config = env.config();
+        let pause = env.load.pause(config, config.gossip_pause);
         let due = if changes.urgent == 0 && urgent < config.packet_size {
-            self.pacer.next_round_with_credit(config.gossip_pause)
+            self.pacer.next_round_with_credit(pause)
         } else {
-            self.pacer.next_round(config.gossip_pause)
+            self.pacer.next_round(pause)
         };
 
         let due = due.max(env.now());

@@ -12,6 +12,7 @@ use crate::swim::env::Env;
 use crate::swim::identity::{Name, Peer};
 use crate::swim::link::parts::{PART_OVERHEAD, Parts};
 use crate::swim::link::sealer::{Link, usual_room};
+use crate::swim::load::SMALL_CLUSTER;
 use crate::swim::member::{Member, Slot};
 use crate::swim::members::table::RingDirection;
 use crate::swim::members::view::View;
@@ -75,7 +76,12 @@ impl SelectiveGossip {
         let recipients = self.choose_recipients(env, view, &is_recipient);
 
         let most = link.broadcast_max(env.config()) + PART_OVERHEAD;
-        let transmissions = retransmit_limit(env.config().retransmit_mult, view.members().known());
+        let mut transmissions = retransmit_limit(env.config().retransmit_mult, view.members().known());
+        // In a large cluster, the digests in each probe find the rare miss for less than further rounds cost.
+        if matches!(self.timer, Timer::StateGossip(_)) && view.members().known() > SMALL_CLUSTER {
+            let of_two_rounds = u32::try_from(env.config().gossip_nodes.max(1).saturating_mul(2));
+            transmissions = transmissions.min(of_two_rounds.unwrap_or(u32::MAX));
+        }
         // Two rounds reach the neighbours in both directions. Sites can double their number.
         let transmissions = transmissions + if view.members().has_remote_sites() { 2 } else { 0 };
         let mut datagrams = Vec::new();
@@ -130,10 +136,11 @@ impl SelectiveGossip {
         }
 
         let config = env.config();
+        let pause = env.load.pause(config, config.gossip_pause);
         let due = if self.queue.backlog(PART_OVERHEAD).bytes < config.packet_size {
-            self.pacer.next_round_with_credit(config.gossip_pause)
+            self.pacer.next_round_with_credit(pause)
         } else {
-            self.pacer.next_round(config.gossip_pause)
+            self.pacer.next_round(pause)
         };
         let due = due.max(env.now());
         if env.timers.get(&self.timer).is_none_or(|(set, ())| set > due) {

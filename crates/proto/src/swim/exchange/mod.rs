@@ -6,6 +6,7 @@
 //! | [`streams::Streams`] | the open streams, their timeouts and their limits |
 //! | [`join::Joins`] | the peers that each join command has contacted and has yet to contact |
 //! | [`schedule::PushPullSchedule`] | the times of the periodic push/pulls |
+//! | [`surge::Surge`] | the push/pulls that replace gossip while many members join |
 
 pub(super) mod join;
 pub(super) mod push_pull;
@@ -13,3 +14,4 @@ pub(super) mod request;
 pub(super) mod schedule;
 pub(super) mod stream_limit;
 pub(super) mod streams;
+pub(super) mod surge;

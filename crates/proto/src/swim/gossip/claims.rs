@@ -86,8 +86,15 @@ impl Gossip {
         match self.view.apply_alive(&mut self.env, cx, claim) {
             AliveOutcome::Ignored => {}
             AliveOutcome::Applied(update) => {
-                self.spread(cx, update);
-                if before.is_none_or(State::is_gone) && self.detects_unreachable(cx) {
+                let has_joined = before.is_none_or(State::is_gone);
+                if has_joined && self.withholds_join(cx, claim.name) {
+                    self.disseminator.withdraw(&update.broadcast.subject);
+                    self.handle_change(cx, update.change);
+                } else {
+                    self.spread(cx, update);
+                }
+
+                if has_joined && self.detects_unreachable(cx) {
                     self.recovery.schedule_introduction(&mut self.env);
                 }
                 if before == Some(State::Left) {

@@ -5,6 +5,7 @@ use crate::swim::broadcast::Phase;
 use crate::swim::cx::Cx;
 use crate::swim::detector::timed_ping::read_ping;
 use crate::swim::dissemination::selective::SelectiveDatagram;
+use crate::swim::exchange::surge::ListDigest;
 use crate::swim::identity::{Address, Peer};
 use crate::swim::link::codecs::Encoding;
 use crate::swim::log::{Severity, Topic};
@@ -66,6 +67,8 @@ impl Gossip {
                     self.receive_report(cx, from, verdict);
                 } else if let Some(warning) = read_warning(body) {
                     self.receive_warning(cx, warning);
+                } else if let Some(list) = ListDigest::in_nack(body) {
+                    self.receive_list_digest(cx, from, list);
                 } else {
                     self.receive_nack(cx, from, Nack::read(reader)?);
                 }

@@ -22,8 +22,11 @@ impl Gossip {
             return;
         }
 
-        for ping in self.checks.test_ports(&mut self.env, &self.view) {
-            self.dial_ping(ping);
+        // While the ring grows fast, this node soon observes other members.
+        if !self.surge.is_growing(self.env.now()) {
+            for ping in self.checks.test_ports(&mut self.env, &self.view) {
+                self.dial_ping(ping);
+            }
         }
 
         self.watch_sites(cx);

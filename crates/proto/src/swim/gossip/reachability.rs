@@ -31,7 +31,8 @@ impl Gossip {
             return;
         }
 
-        let ack_wait = self.round_trips.waits(self.env.config(), members, slot).ack;
+        let ack_wait =
+            self.round_trips.waits(self.env.config(), members, slot).with_load(self.env.load.margin()).ack;
         let subject = Subject { slot, trigger, ack_wait };
         let pings = self.inquiries.begin(&mut self.env, cx, &self.view, subject);
         self.send_pings(cx, pings);

@@ -17,6 +17,8 @@ use crate::wire::swim::{Accusation, Kind};
 const WARNING_HOPS: u8 = 8;
 /// The calls of a suspected member before its death. It answers the second one directly.
 const LAST_CALLS: u8 = 3;
+/// Under load, a refutation spreads slowly.
+const LAST_CALLS_UNDER_LOAD: u8 = 20;
 
 impl Gossip {
     /// Gives this node a site. `read` finds that of a member in its meta data.
@@ -180,13 +182,19 @@ impl Gossip {
     pub(super) fn call_before_death(&mut self, cx: &mut Cx<'_>, slot: Slot) -> bool {
         let members = self.view.members();
         let may_answer = !self.verdicts.contains(slot) && !self.sites.is_lost(members, slot);
-        if !members.has_remote_sites() || !may_answer {
+        let is_overloaded = self.env.load.is_overloaded();
+        if !(members.has_remote_sites() || is_overloaded) || !may_answer {
             return false;
         }
 
-        let travel = self.round_trips.waits(self.env.config(), members, slot).travel;
-        let delay = self.env.config().gossip_interval.max(travel);
-        if !self.view.delay_expiry(&mut self.env, slot, LAST_CALLS, delay) {
+        let config = self.env.config();
+        let travel = self.round_trips.waits(config, members, slot).with_load(self.env.load.margin()).travel;
+        let (calls, pause) = if is_overloaded {
+            (LAST_CALLS_UNDER_LOAD, config.probe_interval)
+        } else {
+            (LAST_CALLS, config.gossip_interval)
+        };
+        if !self.view.delay_expiry(&mut self.env, slot, calls, pause.max(travel)) {
             return false;
         }
 

@@ -205,6 +205,7 @@ impl Gossip {
         if merged.is_ok() {
             let accusation = self.recovery.handle_reply(&self.env, self.view.members(), &request.peer);
             self.send_all(cx, accusation);
+            self.report_exchange(cx, &request);
         }
 
         if request.purpose == Purpose::Sync {
@@ -227,6 +228,7 @@ impl Gossip {
         initiator: Initiator,
     ) -> Result<Merged, ExchangeError> {
         push_pull::check_state(&self.env, cx, self.view.members(), state)?;
+        self.expect_members(cx, state.node_count());
 
         let me = self.env.config().name.clone();
         let known_before = self.view.members().known();
@@ -267,6 +269,11 @@ impl Gossip {
         }
 
         let Ended { request, result } = ended;
+        if request.purpose.is_push_pull() {
+            let duration = self.env.now().since(request.began);
+            self.surge.end_pull(&mut self.env, duration);
+        }
+
         match (request.purpose, result) {
             (Purpose::Ping(_), result) => self.prober.record_stream_result(request.stream, &result),
             (Purpose::Verify, result) => {

@@ -32,6 +32,8 @@ const LABEL_OVERHEAD: usize = 2;
 /// Shorter datagrams are not compressed: a lone ping or ack never shrinks, and trying dominates the idle CPU
 /// time.
 const COMPRESS_MIN: usize = 256;
+/// Longer messages are always compressed. A peer buffers few bytes for hosts that it does not list.
+const UNCOMPRESSED_MAX: usize = 256 << 10;
 /// Most buffers that are kept for reuse. One gossip round needs no more.
 const BUFFERS_KEPT: usize = 8;
 /// Largest buffer that is kept for reuse, in bytes.
@@ -50,6 +52,7 @@ pub(crate) struct Link {
     keyring: Keyring,
     nonces: NonceSource,
     compressor: Compressor,
+    is_compression_suspended: bool,
     unpacker: Unpacker,
     /// The compound message that is being sealed. Kept to reuse its memory.
     packed: Vec<u8>,
@@ -63,6 +66,7 @@ impl Link {
             keyring: Keyring::new(env.config().keys.iter().cloned()),
             nonces: NonceSource::new(&mut env.rng),
             compressor: Compressor::default(),
+            is_compression_suspended: false,
             unpacker: Unpacker::default(),
             packed: Vec::new(),
             buffers: Vec::new(),
@@ -84,6 +88,15 @@ impl Link {
 
     pub(crate) fn add_entropy(&mut self, random: [u8; 8]) {
         self.nonces.add_entropy(random);
+    }
+
+    /// Saves the processor time of compression, or ends that.
+    pub(crate) fn suspend_compression(&mut self, is_suspended: bool) {
+        self.is_compression_suspended = is_suspended;
+    }
+
+    fn compresses(&self, config: &Config, message: &[u8]) -> bool {
+        config.compression && (!self.is_compression_suspended || message.len() > UNCOMPRESSED_MAX)
     }
 
     /// Takes back the buffer of a sent datagram.
@@ -149,7 +162,7 @@ impl Link {
 
         let nonce = self.nonces.next(&mut env.rng);
         let config = env.config();
-        let is_compressed = config.compression && message.len() >= COMPRESS_MIN;
+        let is_compressed = self.compresses(config, message) && message.len() >= COMPRESS_MIN;
         let rules = Outbound {
             label: &config.label,
             key: outgoing_key(&self.keyring, config),
@@ -236,7 +249,7 @@ impl Link {
         let algorithm = choose_algorithm(env.config(), codecs);
         let sealed = self.seal_within(env, message, direction, algorithm, STREAM_MESSAGE_MAX);
 
-        if env.config().compression && algorithm != Compression::Lzw {
+        if self.compresses(env.config(), message) && algorithm != Compression::Lzw {
             env.stats.additional_codec_sent += 1;
         }
         env.stats.stream_sent += sealed.len() as u64;
@@ -264,7 +277,7 @@ impl Link {
         algorithm: Compression,
         max: usize,
     ) -> Vec<u8> {
-        let is_compressed = env.config().compression;
+        let is_compressed = self.compresses(env.config(), message);
         let mut seal = |compress: Option<Compression>| {
             let nonce = self.nonces.next(&mut env.rng);
             let rules = StreamSeal {

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use super::{INFORMED_PEERS, Replica};
 use crate::serf::context::Context;
 use crate::serf::extension::{self, Header, Kind};
+use crate::serf::members::joins_in_surge;
 use crate::serf::members::table::Table;
 use crate::serf::replication::comparison::Answer;
 use crate::serf::replication::fetch::Wanted;
@@ -170,7 +171,9 @@ impl Replica {
 
         let entry = entry.to_entry(table);
         match self.merge(cx, table, message, &entry) {
-            Merged::New => self.spread_stored(cx, message.set, &entry.key, None),
+            Merged::New if !is_withheld(cx, table, message.set, entry.key.as_bytes()) => {
+                self.spread_stored(cx, message.set, &entry.key, None);
+            }
             Merged::UnknownOwner => self.want(cx, table, message, entry.key.as_bytes(), entry.stamp),
             _ => {}
         }
@@ -201,7 +204,10 @@ impl Replica {
     /// Plans to fetch an entry from the sender of a message, unless this node has that version.
     fn want(&mut self, cx: &Context, table: &Table, message: &Message<'_>, key: &[u8], stamp: u64) {
         let is_known = self.sets.rival(message.set, key).is_some_and(|stored| stored.stamp >= stamp);
-        if is_known || key.len() + message.header.from.len() > cx.queues.room() {
+        if is_known
+            || is_withheld(cx, table, message.set, key)
+            || key.len() + message.header.from.len() > cx.queues.room()
+        {
             return;
         }
 
@@ -240,6 +246,11 @@ impl Replica {
             self.compare_values(cx, header, &peer, &digests);
         }
 
+        if is_source && digests.follows_push_pull && ![0, own.member_states].contains(&digests.member_states)
+        {
+            self.pull_new_states(cx, peer.clone());
+        }
+
         let has_records = cx.verifier.is_some();
         let is_kept = |set: &Set| {
             table.get(header.from).is_some_and(|record| set.is_kept_by(record))
@@ -261,7 +272,8 @@ impl Replica {
             return;
         }
 
-        let mut reply = Digests { is_reply: true, ..self.digests(cx) };
+        let mut reply =
+            Digests { is_reply: true, follows_push_pull: digests.follows_push_pull, ..self.digests(cx) };
         if digests.is_behind(Set::Values) && self.catch_up.is_caught_up(Set::Values) {
             reply.size = lineage.size;
         }
@@ -310,9 +322,16 @@ impl Replica {
             return self.catch_up.record_source(set, &source);
         }
 
-        let is_urgent = !self.catch_up.is_caught_up(set) || source.new_floor > 0;
+        // In a surge, nearly each peer differs, and one that is behind does not end the wait.
+        let is_one_of_many = cx.strain.is_surge && source.is_behind && set != Set::Values;
+        let is_urgent = (!self.catch_up.is_caught_up(set) && !is_one_of_many) || source.new_floor > 0;
         let must_yield = cx.enforces_roles() && !is_urgent && repairs.must_yield(cx, &source.peer);
-        if !must_yield && repairs.may_begin(cx, is_urgent) {
+        if must_yield || !repairs.may_begin(cx, is_urgent) {
+            return;
+        }
+        if cx.strain.is_surge && set == Set::MemberStates {
+            repairs.begin_without_sums(cx, self.sets.store(set).index(), source);
+        } else {
             repairs.begin(cx, source);
         }
     }
@@ -524,7 +543,8 @@ impl Replica {
         }
 
         self.catch_up.record_source(set, &source);
-        if has_news || source.new_floor > 0 {
+        let is_in_flux = cx.strain.is_surge && set == Set::MemberStates;
+        if (has_news && !is_in_flux) || source.new_floor > 0 {
             self.inform_peers(cx, table, INFORMED_PEERS);
         }
     }
@@ -560,4 +580,9 @@ impl Replica {
             repairs.request_failed(cx, id);
         }
     }
+}
+
+/// Whether only repairs spread the entry of this key, because its owner joins in a surge.
+fn is_withheld(cx: &Context, table: &Table, set: Set, key: &[u8]) -> bool {
+    owner_of(set, key).is_some_and(|(owner, _)| joins_in_surge(cx, table, owner))
 }

@@ -1,0 +1,131 @@
+//! Replaces the gossip about joins during a [surge](crate::swim::exchange::surge).
+
+use crate::swim::cx::Cx;
+use crate::swim::delegate::Notification;
+use crate::swim::exchange::request::{Purpose, Request};
+use crate::swim::exchange::surge::ListDigest;
+use crate::swim::gossip::Gossip;
+use crate::swim::identity::{Address, Peer};
+use crate::swim::load::Strain;
+use crate::swim::member::{Member, State};
+use crate::swim::members::table::RingDirection;
+use crate::swim::message::{Outgoing, Piggyback};
+use crate::swim::time::Instant;
+
+impl Gossip {
+    /// Which work the layer above should shed.
+    pub(crate) fn strain(&self, now: Instant) -> Strain {
+        Strain { margin: self.env.load.margin(), is_surge: self.surge.is_running(now) }
+    }
+
+    fn compares_lists(&self, cx: &Cx<'_>) -> bool {
+        let config = self.env.config();
+        let is_enabled = !config.push_pull_interval.is_zero() && !config.gossip_interval.is_zero();
+        is_enabled && !self.view.has_left() && cx.delegate.reads_list_digests(self.view.local())
+    }
+
+    /// Counts the joins in a state of this many members, so that a surge begins with the first of them.
+    pub(super) fn expect_members(&mut self, cx: &Cx<'_>, members: usize) {
+        if self.view.members().known() <= 1 && self.compares_lists(cx) {
+            self.surge.record_joins(&self.env, members, members);
+        }
+    }
+
+    /// Counts the join of a member. Returns true if this node does not pass it on.
+    pub(super) fn withholds_join(&mut self, cx: &Cx<'_>, name: &[u8]) -> bool {
+        let members = self.view.members();
+        // A cluster of other programs depends on gossip.
+        let is_reader = members.get(name).is_some_and(|member| cx.delegate.reads_list_digests(member));
+        if !is_reader || !self.compares_lists(cx) {
+            return false;
+        }
+
+        self.surge.record_joins(&self.env, 1, members.known());
+        if !self.surge.is_running(self.env.now()) {
+            return false;
+        }
+
+        self.surge.record_withheld(&mut self.env);
+        self.push_pulls.reset_growth(members);
+        true
+    }
+
+    pub(super) fn send_list_digest(&mut self, cx: &mut Cx<'_>) {
+        if self.view.has_left() {
+            return;
+        }
+
+        let (members, me) = (self.view.members(), self.view.me());
+        let fits = |slot, member: &Member| {
+            member.state == State::Alive
+                && !self.verdicts.contains(slot)
+                && !self.sites.is_lost(members, slot)
+        };
+        let is_reader = |slot, member: &Member| fits(slot, member) && cx.delegate.reads_list_digests(member);
+
+        let Some(direction) = self.surge.begin_round(&mut self.env) else {
+            let chosen = members.random(me, &mut self.env.rng, 1, &is_reader).pop();
+            return self.send_all(cx, chosen.map(|slot| self.list_digest(members[slot].peer(), false)));
+        };
+
+        // The members up to the next reader get no digest from any node, so they get the state of this one.
+        let mut digest = None;
+        let mut pushed = 0;
+        for slot in members.neighbours(me, direction).filter(|slot| fits(*slot, &members[*slot])) {
+            if is_reader(slot, &members[slot]) {
+                digest = Some(self.list_digest(members[slot].peer(), false));
+                break;
+            }
+            if direction == RingDirection::Forwards && pushed < self.env.config().gossip_nodes {
+                let now = self.env.now();
+                self.streams.dial_push_pull(&mut self.env, members[slot].peer(), Purpose::Sync, now);
+                pushed += 1;
+            }
+        }
+        self.send_all(cx, digest);
+    }
+
+    pub(super) fn receive_list_digest(&mut self, cx: &mut Cx<'_>, from: &Address, list: ListDigest<'_>) {
+        if !self.compares_lists(cx) {
+            return;
+        }
+
+        let members = self.view.members();
+        let is_sender = |member: &&Member| !member.state.is_gone() && member.addr.same_socket(from);
+        let sender = members.get(list.from).filter(is_sender).map(|member| member.peer());
+        match sender {
+            Some(peer) if list.needs_reply(members) => self.send(cx, self.list_digest(peer, true)),
+            sender => self.surge.compare(&mut self.env, members, sender, list),
+        }
+    }
+
+    pub(super) fn pull_withheld_joins(&mut self) {
+        if !self.view.has_left()
+            && let Some(source) = self.surge.begin_pull(&self.env, self.view.members())
+            && let Some(peer) = source.peer.or_else(|| self.push_pulls.choose_peer(&mut self.env, &self.view))
+        {
+            let now = self.env.now();
+            self.streams.dial_push_pull(&mut self.env, peer, Purpose::Sync, now);
+        }
+    }
+
+    /// Names the peer of a push/pull to the layer above, which needs its own data about the new members.
+    pub(super) fn report_exchange(&self, cx: &mut Cx<'_>, request: &Request) {
+        if !self.surge.is_running(self.env.now()) {
+            return;
+        }
+
+        // A join address has no name.
+        let members = self.view.members();
+        let is_there =
+            |member: &&Member| !member.state.is_gone() && member.addr.same_socket(&request.peer.addr);
+        if let Some(member) = members.get(request.peer.name()).or_else(|| members.iter().find(is_there)) {
+            cx.notify(Notification::ExchangedInSurge { member, join: request.purpose != Purpose::Sync });
+        }
+    }
+
+    fn list_digest(&self, to: Peer, is_reply: bool) -> Outgoing {
+        let message = ListDigest::encode(&self.env, self.view.members(), is_reply);
+        Outgoing { to, message, piggyback: Piggyback::Nothing }
+    }
+}

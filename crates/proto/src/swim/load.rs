@@ -1,0 +1,92 @@
+//! Whether this node is short of processor time. It then handles its deadlines late.
+//!
+//! In a large cluster, late acks cause further pings, streams and accusations, so the load would feed itself. An
+//! overloaded node waits longer for answers, gossips in fewer and fuller datagrams, and does not compress.
+
+use core::mem;
+use core::time::Duration;
+
+use crate::swim::config::Config;
+
+/// The most members of a small cluster. Gossip costs so little there that a node sheds none of it.
+pub(crate) const SMALL_CLUSTER: usize = 32;
+/// The timers of an idle system are late by less than this.
+const USUAL_DELAY: Duration = Duration::from_millis(10);
+/// A ping and its ack wait for a processor twice, and single waits are several times the mean.
+const MARGIN_FACTOR: u32 = 8;
+/// The longest margin, in probe intervals.
+const MARGIN_INTERVALS: u32 = 2;
+/// Each delay moves the mean by this fraction of its difference.
+const MEAN_WEIGHT: u32 = 4;
+
+/// How late this node has handled its last deadlines.
+#[derive(Debug, Default)]
+pub(crate) struct Load {
+    last_delay: Duration,
+    mean_delay: Duration,
+}
+
+/// What the layer above needs to shed work.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Strain {
+    /// See [`Load::margin`].
+    pub(crate) margin: Duration,
+    /// Whether so many members join that this node does not gossip about them.
+    pub(crate) is_surge: bool,
+}
+
+impl Load {
+    /// Records how late a deadline is handled, in a cluster of this many members.
+    pub(crate) fn record(&mut self, config: &Config, members: usize, delay: Duration) {
+        if members <= SMALL_CLUSTER {
+            *self = Self::default();
+            return;
+        }
+
+        // One stall is no load, so the shorter of two delays counts.
+        let longest = USUAL_DELAY + config.probe_interval.saturating_mul(MARGIN_INTERVALS) / MARGIN_FACTOR;
+        let delay = mem::replace(&mut self.last_delay, delay).min(delay).min(longest);
+        self.mean_delay = self.mean_delay - self.mean_delay / MEAN_WEIGHT + delay / MEAN_WEIGHT;
+    }
+
+    /// The time before which no answer of a peer is expected. Zero unless this node is overloaded.
+    pub(crate) fn margin(&self) -> Duration {
+        self.mean_delay.saturating_sub(USUAL_DELAY).saturating_mul(MARGIN_FACTOR)
+    }
+
+    pub(crate) fn is_overloaded(&self) -> bool {
+        self.mean_delay > USUAL_DELAY
+    }
+
+    /// The pause between two rounds of gossip, in place of the `usual` one.
+    pub(crate) fn pause(&self, config: &Config, usual: Duration) -> Duration {
+        self.margin().min(config.probe_timeout).max(usual)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::swim::fixtures::env;
+
+    fn margin_after(members: usize, millis: &[u64]) -> Duration {
+        let mut load = Load::default();
+        for delay in millis {
+            load.record(env().config(), members, Duration::from_millis(*delay));
+        }
+        load.margin()
+    }
+
+    #[test]
+    fn only_lasting_delays_in_a_large_cluster_are_load() {
+        assert_eq!(margin_after(100, &[1, 60_000, 1, 60_000]), Duration::ZERO);
+        assert_eq!(margin_after(SMALL_CLUSTER, &[100; 20]), Duration::ZERO);
+        assert!(margin_after(100, &[100; 20]) > Duration::from_millis(700));
+    }
+
+    #[test]
+    fn margin_is_limited_and_ends_with_the_load() {
+        assert!(margin_after(100, &[60_000; 20]) <= Duration::from_secs(2));
+        assert_eq!(margin_after(100, &[[60_000; 12], [0; 12]].concat()), Duration::ZERO);
+    }
+}
