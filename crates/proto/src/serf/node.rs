@@ -811,6 +811,7 @@ impl Node {
             return;
         }
 
+        self.cx_mut().strain = self.gossip.strain(self.cx().now());
         self.end_leave_if_complete();
         if let Some(winner) = self.layer.begin_winner_ping() {
             self.start_bare_ping(Task::PingWinner, winner);

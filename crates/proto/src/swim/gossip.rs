@@ -7,14 +7,18 @@ mod claims;
 mod commands;
 mod datagrams;
 mod detection;
+mod merges;
 mod reachability;
 mod restarts;
 mod sites;
+mod steps;
 mod streams;
 mod surges;
 
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
+use self::steps::Job;
 use crate::swim::broadcast::Phase;
 use crate::swim::command::{Command, Event, Failure, Outcome};
 use crate::swim::config::{Config, ConfigError};
@@ -107,6 +111,8 @@ pub struct Gossip {
     /// One for each of the [`Readers`].
     state_gossip: [SelectiveGossip; 2],
     streams: Streams,
+    /// The work on large full states, in its order.
+    jobs: VecDeque<Job>,
     joins: Joins,
     push_pulls: PushPullSchedule,
     surge: Surge,
@@ -171,6 +177,7 @@ impl Gossip {
             state_gossip: [Readers::OfState, Readers::OfParts]
                 .map(|readers| SelectiveGossip::new(Timer::StateGossip(readers), Order::OldestFirst)),
             streams: Streams::default(),
+            jobs: VecDeque::new(),
             joins: Joins::default(),
             push_pulls: PushPullSchedule::default(),
             surge: Surge::default(),
@@ -291,6 +298,7 @@ impl Gossip {
                     self.finish_request(cx, ended);
                 }
             }
+            Timer::Step => self.run_next_step(cx),
             Timer::JoinAgain(id) => self.repeat_join(id),
             Timer::JoinRetry(id) => self.advance_join(id),
             Timer::Command(id) => {

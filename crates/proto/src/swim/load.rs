@@ -33,6 +33,8 @@ pub(crate) struct Strain {
     pub(crate) margin: Duration,
     /// Whether so many members join that this node does not gossip about them.
     pub(crate) is_surge: bool,
+    /// Whether this node is working on a large full state.
+    pub(crate) has_large_state: bool,
 }
 
 impl Load {

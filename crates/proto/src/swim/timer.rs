@@ -50,6 +50,8 @@ pub(crate) enum Timer {
     /// A node that has just started tells its members about itself (`detector/recovery.rs`).
     Introduction,
     Stream(StreamId),
+    /// The next step of the work on a large full state (`gossip/steps.rs`).
+    Step,
     Command(CommandId),
     /// The second state exchange of a join is due.
     JoinAgain(CommandId),
@@ -67,7 +69,7 @@ impl Timer {
             Self::Suspicion(_) | Self::Verdict(_) | Self::Pause(_) | Self::Claimants => Reason::Suspicion,
             Self::GossipTick | Self::UrgentGossip | Self::Reports | Self::StateGossip(_) => Reason::Gossip,
             Self::Introduction => Reason::Gossip,
-            Self::PushPull | Self::SurgeDigest | Self::SurgePull => Reason::PushPull,
+            Self::PushPull | Self::SurgeDigest | Self::SurgePull | Self::Step => Reason::PushPull,
             Self::Stream(_) => Reason::Stream,
             Self::Command(_) | Self::JoinAgain(_) | Self::JoinRetry(_) => Reason::Command,
         }

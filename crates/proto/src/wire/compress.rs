@@ -15,6 +15,7 @@ mod snappy;
 mod zstd;
 
 use self::lzw::Lzw;
+pub(crate) use self::lzw::{Deflation, Inflation};
 use crate::prelude::*;
 use crate::wire::error::Malformed;
 use crate::wire::msgpack::Reader;
@@ -72,8 +73,7 @@ impl Compressor {
             Compression::Brotli => brotli::compress(plain, &mut self.packed),
             _ => self.lzw.compress(plain, &mut self.packed),
         }
-        let envelope = Envelope { algorithm: algorithm as u8, packed: Cow::Borrowed(&self.packed) };
-        swim::put(out, Kind::Compress, |w| envelope.write(w));
+        put_envelope(algorithm, &self.packed, out);
         // A full state can have megabytes. Only datagrams are frequent enough to reuse the memory.
         self.packed.clear();
         self.packed.shrink_to(4 << 10);
@@ -113,6 +113,19 @@ impl Compressor {
         }
         Ok(r.position())
     }
+}
+
+impl Inflation {
+    /// Prepares the decompression of the body of a compressed message. `None` unless it has LZW.
+    pub(crate) fn of_envelope(body: &[u8]) -> Option<Self> {
+        let Envelope { algorithm, packed } = Envelope::read(&mut Reader::new(body)).ok()?;
+        (algorithm == Compression::Lzw as u8).then(|| Self::new(packed.into_owned()))
+    }
+}
+
+fn put_envelope(algorithm: Compression, packed: &[u8], out: &mut Vec<u8>) {
+    let envelope = Envelope { algorithm: algorithm as u8, packed: Cow::Borrowed(packed) };
+    swim::put(out, Kind::Compress, |w| envelope.write(w));
 }
 
 /// Makes room in `out`, whose first `done` bytes are decompressed. The buffer about doubles with each call.

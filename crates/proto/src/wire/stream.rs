@@ -2,9 +2,11 @@
 //!
 //! Layers from outside to inside: label, encryption, compression, message.
 
+use alloc::boxed::Box;
+
 use crate::prelude::*;
 use crate::wire::codecs::Codecs;
-use crate::wire::compress::Compressor;
+use crate::wire::compress::{Compressor, Inflation};
 use crate::wire::encrypt;
 use crate::wire::encrypt::Key;
 use crate::wire::error::Malformed;
@@ -27,6 +29,18 @@ const MESSAGE_MAX: usize = 40 << 20;
 const NODES_MAX: usize = 1 << 20;
 /// Maximum size of a user message, and of the user state in a push/pull, in bytes.
 const USER_BYTES_MAX: usize = 20 << 20;
+
+/// A full state of more bytes is handled in steps. That is about 1,500 members.
+pub(crate) const LARGE_BYTES: usize = 192 << 10;
+
+/// How far a [`StreamReader`] is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Progress {
+    NeedsBytes,
+    /// All bytes of a large message have arrived, and further steps must follow.
+    NeedsStep,
+    Complete,
+}
 
 /// Why a stream was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -72,6 +86,14 @@ impl<'a> PushPull<'a> {
         self.count
     }
 
+    /// The node at this offset, which begins at 0. Advances the offset to the next one.
+    pub(crate) fn next_node(&self, offset: &mut usize) -> Option<NodeState<'a>> {
+        let mut r = Reader::at(self.nodes, *offset);
+        let node = NodeState::read(&mut r).ok()?;
+        *offset = r.position();
+        Some(node)
+    }
+
     /// The nodes in the order sent. Every entry was validated on receipt.
     pub fn nodes(&self) -> impl Iterator<Item = NodeState<'a>> + use<'a> {
         let mut r = Reader::new(self.nodes);
@@ -110,9 +132,12 @@ impl<'a> PushPull<'a> {
 pub struct StreamReader {
     /// The message as received, then decrypted in place, then decompressed.
     bytes: Vec<u8>,
+    /// The number of bytes as they have arrived.
+    received: usize,
     has_label_header: bool,
     layer: Layer,
     stage: Stage,
+    inflation: Option<Box<Inflation>>,
 }
 
 /// What the buffer contains. Only received bytes can still be incomplete.
@@ -135,6 +160,8 @@ enum Stage {
     Compressed(usize, Scan),
     /// Waiting for the end of the message.
     Body(Body),
+    /// The message is complete, but not validated.
+    Scanned(Body),
 }
 
 impl StreamReader {
@@ -159,23 +186,59 @@ impl StreamReader {
         rules: &Inbound<'_>,
         compressor: &mut Compressor,
     ) -> Result<Option<StreamMessage<'_>>, StreamError> {
+        let mut progress = self.step(bytes, rules, compressor)?;
+        while progress == Progress::NeedsStep {
+            progress = self.step(&[], rules, compressor)?;
+        }
+        Ok(self.message())
+    }
+
+    /// Like [`StreamReader::push`], but returns between the steps of a large message. Further steps take no bytes.
+    pub(crate) fn step(
+        &mut self,
+        bytes: &[u8],
+        rules: &Inbound<'_>,
+        compressor: &mut Compressor,
+    ) -> Result<Progress, StreamError> {
         self.bytes.extend_from_slice(bytes);
-        let mut body = loop {
+        self.received += bytes.len();
+        if let Some(inflation) = &mut self.inflation {
+            if let Some(inflated) = inflation.step(MESSAGE_MAX).map_err(with_reply)? {
+                self.set_inflated(inflated).map_err(with_reply)?;
+            }
+            return Ok(Progress::NeedsStep);
+        }
+
+        loop {
             let is_done = match self.stage {
                 Stage::Outer => self.outer(rules)?,
                 Stage::Inner(at) => self.inner(at).map_err(without_reply)?,
                 Stage::Compressed(at, scan) => self.inflate(at, scan, compressor).map_err(with_reply)?,
-                Stage::Body(body) => break body,
+                Stage::Body(body) => self.scan(body).map_err(without_reply)?,
+                Stage::Scanned(body) => {
+                    body.validate(&self.bytes).map_err(without_reply)?;
+                    return Ok(Progress::Complete);
+                }
             };
             if !is_done {
-                return Ok(None);
+                return Ok(Progress::NeedsBytes);
             }
-        };
-        if body.advance(&self.bytes).map_err(without_reply)? {
-            return body.message(&self.bytes).map(Some).map_err(without_reply);
+
+            let is_state = matches!(self.stage, Stage::Scanned(body) if body.kind == Kind::PushPull);
+            if self.inflation.is_some() || (is_state && self.bytes.len() > LARGE_BYTES) {
+                return Ok(Progress::NeedsStep);
+            }
         }
-        self.stage = Stage::Body(body);
-        if self.layer == Layer::Received { Ok(None) } else { Err(without_reply(Malformed::Truncated)) }
+    }
+
+    /// The message, after [`Progress::Complete`].
+    pub(crate) fn message(&self) -> Option<StreamMessage<'_>> {
+        let Stage::Scanned(body) = &self.stage else { return None };
+        body.message(&self.bytes).ok()
+    }
+
+    pub(crate) fn received(&self) -> usize {
+        self.received
     }
 
     /// Number of bytes buffered.
@@ -249,12 +312,33 @@ impl StreamReader {
             }
         }
         let mut inflated = Vec::new();
-        codec.decompress(&self.bytes[start..], MESSAGE_MAX, &mut inflated)?;
+        let body = &self.bytes[start..];
+        match codec.decompress(body, LARGE_BYTES, &mut inflated) {
+            Ok(_) => {}
+            Err(Malformed::InflatedTooLarge(_)) if let Some(inflation) = Inflation::of_envelope(body) => {
+                self.inflation = Some(Box::new(inflation));
+                self.bytes = Vec::new();
+                return Ok(true);
+            }
+            Err(Malformed::InflatedTooLarge(_)) => _ = codec.decompress(body, MESSAGE_MAX, &mut inflated)?,
+            Err(error) => return Err(error),
+        }
+        self.set_inflated(inflated).map(|()| true)
+    }
+
+    fn set_inflated(&mut self, inflated: Vec<u8>) -> Result<(), Malformed> {
         if inflated.is_empty() {
             return Err(Malformed::InflatedEmpty);
         }
+        self.inflation = None;
         (self.bytes, self.layer, self.stage) = (inflated, Layer::Inflated, Stage::Inner(0));
-        Ok(true)
+        Ok(())
+    }
+
+    fn scan(&mut self, mut body: Body) -> Result<bool, Malformed> {
+        let is_complete = body.advance(&self.bytes)?;
+        self.stage = if is_complete { Stage::Scanned(body) } else { Stage::Body(body) };
+        if is_complete || self.layer == Layer::Received { Ok(is_complete) } else { Err(Malformed::Truncated) }
     }
 }
 
@@ -303,6 +387,12 @@ impl Body {
         Ok(bytes.len() - self.scan.position >= self.raw)
     }
 
+    fn validate(&self, bytes: &[u8]) -> Result<(), Malformed> {
+        let StreamMessage::PushPull(state) = self.message(bytes)? else { return Ok(()) };
+        let r = &mut Reader::new(state.nodes);
+        (0..state.count).try_for_each(|_| NodeState::read(r).map(drop))
+    }
+
     /// Decodes the message, which is complete.
     fn message<'a>(&self, bytes: &'a [u8]) -> Result<StreamMessage<'a>, Malformed> {
         let r = &mut Reader::at(bytes, self.start);
@@ -313,7 +403,6 @@ impl Body {
             (Kind::Err, _) => ErrReply::read(r).map(StreamMessage::Err),
             (Kind::PushPull, Some(header)) => {
                 let (join, codecs, count) = (header.join, header.codecs, header.nodes as usize);
-                (0..count).try_for_each(|_| NodeState::read(r).map(drop))?;
                 let nodes = &bytes[self.start..self.scan.position];
                 Ok(StreamMessage::PushPull(PushPull { join, codecs, count, nodes, user_state: raw }))
             }

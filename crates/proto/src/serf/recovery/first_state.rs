@@ -164,7 +164,7 @@ impl FirstState {
         let has_source = self.unknown_peer.is_some() || (needs_state && table.has_alive_peers(cx.name()));
         // A surge has its own push/pulls.
         let is_covered = cx.strain.is_surge && self.is_merged() && !self.is_stale;
-        if !has_source || is_covered || !cx.is_probing() {
+        if !has_source || is_covered || cx.strain.has_large_state || !cx.is_probing() {
             self.next_fetch = None;
             return;
         }

@@ -1,5 +1,6 @@
 //! Push/pull: builds and checks the full states that two nodes exchange. `streams.rs` transfers them.
 
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -133,20 +134,34 @@ pub(crate) fn report_failed_sync(env: &mut Env, peer: &Address, error: &Exchange
 /// Checks that the current versions of every node are in the ranges that all alive nodes support.
 fn check_versions(members: &Members, remote: &PushPull<'_>) -> ExchangeResult {
     let mut common = CommonVersions::ALL;
-    for node in remote.nodes().filter(|node| node.state == State::Alive as i64) {
-        common.narrow(node.vsn.as_deref().unwrap_or_default());
+    // Nearly all nodes have the same versions. So one of each kind saves a second pass.
+    let mut kinds = BTreeSet::new();
+    let mut examples = Vec::new();
+    for node in remote.nodes() {
+        let versions = node.vsn.as_deref().unwrap_or_default();
+        if node.state == State::Alive as i64 {
+            common.narrow(versions);
+        }
+        if kinds.insert(current_versions(versions)) {
+            examples.push(node);
+        }
     }
     for member in members.iter().filter(|member| member.state == State::Alive) {
         common.narrow(&member.versions);
     }
 
-    for node in remote.nodes() {
+    for node in examples {
         common.check(node.name, node.vsn.as_deref().unwrap_or_default())?;
     }
     for member in members.iter() {
         common.check(member.name.as_bytes(), &member.versions)?;
     }
     Ok(())
+}
+
+/// The current versions of the gossip protocol and of the layer above. A missing one counts as 0.
+fn current_versions(versions: &[u8]) -> [u8; 2] {
+    [2, 5].map(|at| versions.get(at).copied().unwrap_or_default())
 }
 
 /// The versions that a set of nodes supports. Its methods take the versions of one node, in the order of
@@ -175,10 +190,9 @@ impl CommonVersions {
         }
     }
 
-    /// Checks the current versions of a node. A missing one counts as 0.
+    /// Checks the current versions of a node.
     fn check(&self, name: &[u8], versions: &[u8]) -> ExchangeResult {
-        let gossip = versions.get(2).copied().unwrap_or_default();
-        let delegate = versions.get(5).copied().unwrap_or_default();
+        let [gossip, delegate] = current_versions(versions);
         self.gossip.check(name, "protocol", gossip)?;
         self.delegate.check(name, "delegate protocol", delegate)
     }

@@ -9,7 +9,7 @@ use crate::swim::exchange_error::{ExchangeError, ExchangeResult};
 use crate::swim::identity::Peer;
 use crate::swim::machine::StreamId;
 use crate::swim::time::Instant;
-use crate::wire::stream::{PushPull, StreamMessage};
+use crate::wire::stream::StreamMessage;
 
 /// Sequence number of a ping that only verifies a peer's name. Not random, as the ack arrives on the same
 /// stream.
@@ -64,27 +64,22 @@ pub(crate) struct Ended {
 
 /// The meaning of a reply.
 #[derive(Debug)]
-pub(crate) enum Reply<'a> {
+pub(crate) enum Reply {
     /// The peer of this join has the expected name. The push/pull follows.
     Identified(CommandId),
     /// The peer's state, to be merged.
-    State(PushPull<'a>),
+    State,
     /// The request has ended with this result.
     Final(ExchangeResult),
 }
 
 impl Request {
-    pub(crate) fn interpret<'a>(&self, reply: StreamMessage<'a>) -> Reply<'a> {
+    pub(crate) fn interpret(&self, reply: StreamMessage<'_>) -> Reply {
         match (self.purpose, reply) {
             (Purpose::Identify(join), StreamMessage::Ack(_)) => Reply::Identified(join),
             (Purpose::Ping(seq), StreamMessage::Ack(ack)) if ack.seq == seq => Reply::Final(Ok(())),
             (Purpose::Verify, StreamMessage::Ack(_)) => Reply::Final(Ok(())),
-            (Purpose::Sync | Purpose::Join(_), StreamMessage::PushPull(mut state)) => {
-                // The flag of the request counts, not that of the reply: only this node can tell whether it
-                // is joining.
-                state.join = self.purpose != Purpose::Sync;
-                Reply::State(state)
-            }
+            (Purpose::Sync | Purpose::Join(_), StreamMessage::PushPull(_)) => Reply::State,
             (_, StreamMessage::Err(reply)) => {
                 let text = &reply.error[..reply.error.len().min(ERROR_TEXT_MAX)];
                 Reply::Final(Err(ExchangeError::Remote(String::from_utf8_lossy(text).into())))

@@ -50,6 +50,8 @@ pub(crate) struct Streams {
 struct Stream {
     role: Role,
     reader: StreamReader,
+    /// Whether the whole message of the peer has arrived, and is handled in steps.
+    has_message: bool,
     /// The peer. Its name is unknown if the peer dialled this node.
     peer: Peer,
     /// See [`Request::began`].
@@ -166,7 +168,7 @@ impl Streams {
         emit(env, id, StreamAction::Dial { to: peer.addr.clone(), node: peer.name.clone() });
 
         let reader = StreamReader::new(false);
-        self.open.insert(id, Stream { role, reader, peer, began, certificate: None });
+        self.open.insert(id, Stream { role, reader, has_message: false, peer, began, certificate: None });
         id
     }
 
@@ -217,6 +219,7 @@ impl Streams {
         let stream = Stream {
             role: Role::Serving,
             reader: StreamReader::new(true),
+            has_message: false,
             peer: Peer { addr: from, name: None },
             began: env.now(),
             certificate: None,
@@ -252,7 +255,21 @@ impl Streams {
 
     /// Whether received bytes are read. Otherwise they are ignored.
     pub(crate) fn is_reading(&self, id: StreamId) -> bool {
-        self.open.get(&id).is_some_and(|stream| matches!(stream.role, Role::Serving | Role::Requesting(_)))
+        self.open.get(&id).is_some_and(|stream| {
+            !stream.has_message && matches!(stream.role, Role::Serving | Role::Requesting(_))
+        })
+    }
+
+    pub(crate) fn is_open(&self, id: StreamId) -> bool {
+        self.open.contains_key(&id)
+    }
+
+    /// Records that the message of the peer is complete. Further bytes and their end are ignored.
+    pub(crate) fn end_reading(&mut self, env: &mut Env, id: StreamId) {
+        if let Some(stream) = self.open.get_mut(&id) {
+            stream.has_message = true;
+            restart_timeout(env, id);
+        }
     }
 
     /// Removes the reader of a stream. A complete message borrows it while its handler uses the table.
@@ -285,7 +302,8 @@ impl Streams {
     pub(crate) fn handle_end(&mut self, env: &mut Env, id: StreamId) -> Option<Ended> {
         // A client may close its side while this node writes the reply. A peer may also read a user message
         // and close the stream before the driver reports the message as written.
-        if self.open.get(&id)?.ends_when_written() {
+        let stream = self.open.get(&id)?;
+        if stream.ends_when_written() || stream.has_message {
             return None;
         }
         emit(env, id, StreamAction::Close);

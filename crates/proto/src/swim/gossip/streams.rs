@@ -1,27 +1,29 @@
-//! Requests and replies on streams, and the merge of full states.
+//! Requests and replies on streams.
 
-use super::{Gossip, Merged};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use super::Gossip;
+use super::merges::{Merge, Sender};
+use super::steps::Job;
 use crate::swim::command::{CommandId, Failure, Outcome};
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Claim;
 use crate::swim::detector::recovery::stream_ping_sender;
 use crate::swim::detector::responder::admit_ping;
-use crate::swim::exchange::push_pull::{self, Initiator, StateHeader};
-use crate::swim::exchange::request::{Ended, IDENTIFY_SEQ, Purpose, Reply, Request};
+use crate::swim::exchange::push_pull::{self, StateHeader};
+use crate::swim::exchange::request::{Ended, IDENTIFY_SEQ, Purpose, Reply};
 use crate::swim::exchange::stream_limit::StreamLimit;
 use crate::swim::exchange::streams::{Connected, encode_error, report_bad_request};
 use crate::swim::exchange_error::ExchangeError;
-use crate::swim::finding::Evidence;
 use crate::swim::identity::Address;
-use crate::swim::link::codecs::codecs_for_reply;
-use crate::swim::link::sealer::{Direction, STREAM_MESSAGE_MAX};
+use crate::swim::link::sealer::{Direction, Link, STREAM_MESSAGE_MAX};
 use crate::swim::machine::{StreamEvent, StreamId};
-use crate::swim::member::State;
-use crate::swim::message::{encode, record_claim};
-use crate::swim::origin::Origin;
+use crate::swim::message::encode;
 use crate::wire::codecs::Codecs;
-use crate::wire::stream::{PushPull, StreamMessage};
-use crate::wire::swim::{Accusation, Ack, Kind, Ping};
+use crate::wire::compress::Deflation;
+use crate::wire::stream::{Progress, StreamMessage, StreamReader};
+use crate::wire::swim::{Ack, Kind, Ping};
 
 impl Gossip {
     pub(super) fn handle_stream_event(&mut self, cx: &mut Cx<'_>, id: StreamId, event: StreamEvent<'_>) {
@@ -35,7 +37,7 @@ impl Gossip {
             }
             StreamEvent::Certificate(certificate) => return self.streams.set_certificate(id, certificate),
             StreamEvent::Connected => self.send_request(cx, id),
-            StreamEvent::Data(bytes) => self.receive_stream_data(cx, id, bytes),
+            StreamEvent::Data(bytes) => return self.receive_stream_data(cx, id, bytes),
             StreamEvent::Written => self.streams.handle_written(&mut self.env, id),
             StreamEvent::Ended => self.streams.handle_end(&mut self.env, id),
             StreamEvent::Failed(error) => self.streams.fail(&mut self.env, id, ExchangeError::Io(error)),
@@ -95,54 +97,116 @@ impl Gossip {
             Some(slot) if purpose == Purpose::Sync => members[slot].codecs,
             _ => Codecs::NONE,
         };
-        let sealed = match purpose {
-            Purpose::Bulk(_) => self.link.seal_uncompressed(&mut self.env, &message),
-            _ => self.link.seal_for_stream(&mut self.env, &message, Direction::Request, codecs),
-        };
-        self.streams.write_request(&mut self.env, id, sealed);
+        if let Purpose::Bulk(_) = purpose {
+            let sealed = self.link.seal_uncompressed(&mut self.env, &message, Direction::Request);
+            self.write_sealed(id, Direction::Request, sealed);
+        } else {
+            self.write(cx, id, Direction::Request, message, codecs);
+        }
         None
     }
 
-    fn receive_stream_data(&mut self, cx: &mut Cx<'_>, id: StreamId, bytes: &[u8]) -> Option<Ended> {
+    /// Writes a message, compressed with one of the peer's `codecs`.
+    fn write(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: StreamId,
+        direction: Direction,
+        message: Vec<u8>,
+        codecs: Codecs,
+    ) {
+        let is_state = message.first() == Some(&(Kind::PushPull as u8));
+        if is_state && Link::compresses_in_steps(self.env.config(), &message, codecs) {
+            return self.run_in_steps(cx, Job::Write(id, direction, Deflation::new(message)));
+        }
+
+        let sealed = self.link.seal_for_stream(&mut self.env, &message, direction, codecs);
+        self.write_sealed(id, direction, sealed);
+    }
+
+    pub(super) fn write_sealed(&mut self, id: StreamId, direction: Direction, sealed: Vec<u8>) {
+        match direction {
+            Direction::Request => self.streams.write_request(&mut self.env, id, sealed),
+            Direction::Reply => self.streams.write_reply(&mut self.env, id, sealed),
+        }
+    }
+
+    fn receive_stream_data(&mut self, cx: &mut Cx<'_>, id: StreamId, bytes: &[u8]) {
         if !self.streams.is_reading(id) {
-            return None;
+            return;
         }
 
         // The limit may close this stream, too.
         self.enforce_stream_limit(StreamLimit::Bytes { receiver: id, more: bytes.len() });
-        let mut reader = self.streams.take_reader(id)?;
+        let Some(reader) = self.streams.take_reader(id) else { return };
+        let Some(job) = self.read_stream(cx, id, reader, bytes) else { return };
 
-        let result = self.link.read_stream(&mut self.env, &mut reader, bytes);
-        match (result, self.streams.client(id)) {
-            (Ok(None), _) => self.streams.restore_reader(id, reader),
-            (Ok(Some(request)), Some(from)) => self.serve(cx, id, &from, request),
-            (Ok(Some(reply)), None) => return self.receive_reply(cx, id, reply),
+        self.streams.end_reading(&mut self.env, id);
+        // Only a large message needs a further step to be read.
+        match job {
+            Job::Read(..) => self.run_in_steps(cx, job),
+            _ => self.run_at_once(cx, job),
+        }
+    }
+
+    /// Reads further bytes, and handles a complete message. Returns the work that is left.
+    pub(super) fn read_stream(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: StreamId,
+        mut reader: StreamReader,
+        bytes: &[u8],
+    ) -> Option<Job> {
+        match (self.link.read_stream(&mut self.env, &mut reader, bytes), self.streams.client(id)) {
+            (Ok(Progress::NeedsBytes), _) => self.streams.restore_reader(id, reader),
+            (Ok(Progress::NeedsStep), _) => return Some(Job::Read(id, reader)),
+            (Ok(Progress::Complete), client) => {
+                let sender = match client {
+                    Some(from) => self.serve(cx, id, from, reader.message()?),
+                    None => self.receive_reply(cx, id, reader.message()?),
+                };
+                return Some(Job::Merge(Box::new(Merge::new(cx, reader, sender?))));
+            }
             (Err(error), Some(from)) if error.reply => {
                 report_bad_request(&mut self.env, &from, error.reason);
-                self.send_reply(id, &encode_error(error.reason), Codecs::NONE);
+                self.send_reply(cx, id, encode_error(error.reason), Codecs::NONE);
             }
-            (Err(error), _) => return self.streams.abort_with(&mut self.env, id, error.reason.into()),
+            (Err(error), _) => {
+                let ended = self.streams.abort_with(&mut self.env, id, error.reason.into())?;
+                self.finish_request(cx, ended);
+            }
         }
         None
     }
 
-    /// Handles the request of a peer, and writes the reply if there is one.
-    fn serve(&mut self, cx: &mut Cx<'_>, id: StreamId, from: &Address, request: StreamMessage<'_>) {
+    /// Handles the request of a peer, and writes the reply if there is one. Returns the sender of a state to merge.
+    fn serve(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: StreamId,
+        from: Address,
+        request: StreamMessage<'_>,
+    ) -> Option<Sender> {
         match request {
-            StreamMessage::PushPull(state) => return self.serve_push_pull(cx, id, from, &state),
+            StreamMessage::PushPull(_) => {
+                self.enforce_stream_limit(StreamLimit::Replies);
+                return Some(Sender::Client { id, from });
+            }
             StreamMessage::Ping(ping) => {
-                if admit_ping(&mut self.env, from, &ping) {
-                    return self.serve_ping(cx, id, from, &ping);
+                if admit_ping(&mut self.env, &from, &ping) {
+                    self.serve_ping(cx, id, &from, &ping);
+                    return None;
                 }
             }
             StreamMessage::User([]) => {}
-            StreamMessage::User(bytes) => cx.notify_message(from, bytes),
+            StreamMessage::User(bytes) => cx.notify_message(&from, bytes),
             StreamMessage::Ack(_) | StreamMessage::Err(_) => {
                 self.env.stats.bad_streams += 1;
-                report_bad_request(&mut self.env, from, "expected a request, got a reply");
+                report_bad_request(&mut self.env, &from, "expected a request, got a reply");
             }
         }
         self.streams.close(&mut self.env, id);
+        None
     }
 
     fn serve_ping(&mut self, cx: &mut Cx<'_>, id: StreamId, from: &Address, ping: &Ping<'_>) {
@@ -154,112 +218,32 @@ impl Gossip {
         }
 
         let ack = encode(Kind::Ack, &Ack { seq: ping.seq, ..Ack::default() });
-        self.send_reply(id, &ack, Codecs::NONE);
-    }
-
-    fn serve_push_pull(&mut self, cx: &mut Cx<'_>, id: StreamId, from: &Address, state: &PushPull<'_>) {
-        self.enforce_stream_limit(StreamLimit::Replies);
-        cx.connected_host = Some(from.clone());
-
-        // Build the reply before the merge, so that it does not repeat the peer's own state.
-        let header =
-            StateHeader { join: state.join, codecs: codecs_for_reply(self.env.config(), state.codecs) };
-        let local_state = push_pull::encode_state(&mut self.env, cx, self.view.members(), header);
-
-        if let Err(error) = self.merge(cx, state, Initiator::Peer)
-            && let Some(reason) = push_pull::report_rejected_request(&mut self.env, cx, from, &error)
-        {
-            return self.send_reply(id, &reason, Codecs::NONE);
-        }
-        self.send_reply(id, &local_state, state.codecs);
+        self.send_reply(cx, id, ack, Codecs::NONE);
     }
 
     /// Writes a reply, compressed with one of the peer's `codecs`. A reply that is too long is not sent.
-    fn send_reply(&mut self, id: StreamId, reply: &[u8], codecs: Codecs) {
+    pub(super) fn send_reply(&mut self, cx: &mut Cx<'_>, id: StreamId, reply: Vec<u8>, codecs: Codecs) {
         if reply.len() > STREAM_MESSAGE_MAX {
             self.streams.close(&mut self.env, id);
             return;
         }
-        let sealed = self.link.seal_for_stream(&mut self.env, reply, Direction::Reply, codecs);
-        self.streams.write_reply(&mut self.env, id, sealed);
+        self.write(cx, id, Direction::Reply, reply, codecs);
     }
 
-    /// Handles the reply to a request of this node. Returns `None` if another stream continues the exchange.
-    fn receive_reply(&mut self, cx: &mut Cx<'_>, id: StreamId, reply: StreamMessage<'_>) -> Option<Ended> {
+    /// Handles the reply to a request of this node. Returns the sender of a state to merge.
+    fn receive_reply(&mut self, cx: &mut Cx<'_>, id: StreamId, reply: StreamMessage<'_>) -> Option<Sender> {
         let request = self.streams.close(&mut self.env, id)?;
         match request.interpret(reply) {
             Reply::Identified(join) => {
                 self.streams.dial_push_pull(&mut self.env, request.peer, Purpose::Join(join), request.began);
-                None
             }
-            Reply::State(state) => self.receive_state(cx, request, &state),
-            Reply::Final(result) => Some(request.end(&mut self.env, result)),
-        }
-    }
-
-    fn receive_state(&mut self, cx: &mut Cx<'_>, request: Request, state: &PushPull<'_>) -> Option<Ended> {
-        // The peer listens on a dialled address. The address of an accepted stream has a temporary port.
-        cx.origin = Origin::at(&request.peer.addr);
-        cx.connected_host = Some(request.peer.addr.clone());
-        let merged = self.merge(cx, state, Initiator::Local);
-        if merged.is_ok() {
-            let accusation = self.recovery.handle_reply(&self.env, self.view.members(), &request.peer);
-            self.send_all(cx, accusation);
-            self.report_exchange(cx, &request);
-        }
-
-        if request.purpose == Purpose::Sync {
-            self.view.set_codecs(&request.peer, state.codecs);
-        }
-        if let Purpose::Join(join) = request.purpose
-            && merged == Ok(Merged::AwaitingRefutation)
-            && self.joins.schedule_repetition(&mut self.env, join, &request)
-        {
-            return None;
-        }
-        Some(request.end(&mut self.env, merged.map(|_| ())))
-    }
-
-    /// Merges the state of a peer. An error changes nothing.
-    fn merge(
-        &mut self,
-        cx: &mut Cx<'_>,
-        state: &PushPull<'_>,
-        initiator: Initiator,
-    ) -> Result<Merged, ExchangeError> {
-        push_pull::check_state(&self.env, cx, self.view.members(), state)?;
-        self.expect_members(cx, state.node_count());
-
-        let me = self.env.config().name.clone();
-        let known_before = self.view.members().known();
-        let own = self.view.local().incarnation;
-        let mut merged = Merged::Completely;
-        for node in state.nodes() {
-            let Some(claim) = record_claim(self.env.config(), &node) else { continue };
-            let accusation_by = |from| Accusation { incarnation: claim.incarnation, node: claim.name, from };
-            match claim.state {
-                State::Alive => {
-                    if self.apply_alive(cx, &claim) == Merged::AwaitingRefutation {
-                        merged = Merged::AwaitingRefutation;
-                    }
-                }
-                // Dead members become suspect first, so that they can refute.
-                State::Suspect | State::Dead => self.apply_suspect(cx, &accusation_by(me.as_bytes())),
-                State::Left => {
-                    self.view.record_unlisted_leave(self.env.now(), &claim);
-                    self.apply_dead(cx, &accusation_by(claim.name), Evidence::Unknown);
-                }
+            Reply::State => return Some(Sender::Server(request)),
+            Reply::Final(result) => {
+                let ended = request.end(&mut self.env, result);
+                self.finish_request(cx, ended);
             }
         }
-
-        self.announce_return(cx, own);
-        if push_pull::has_joined_larger_cluster(known_before, self.view.members()) {
-            // The members of the joined cluster list each other already, so broadcasts about them are not
-            // urgent.
-            self.disseminator.end_urgent_phase(&self.env, &self.view);
-        }
-        push_pull::finish_merge(&mut self.env, cx, state, initiator);
-        Ok(merged)
+        None
     }
 
     /// Passes the result of a request to the part or the command that started it.

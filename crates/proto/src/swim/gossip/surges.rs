@@ -15,7 +15,11 @@ use crate::swim::time::Instant;
 impl Gossip {
     /// Which work the layer above should shed.
     pub(crate) fn strain(&self, now: Instant) -> Strain {
-        Strain { margin: self.env.load.margin(), is_surge: self.surge.is_running(now) }
+        Strain {
+            margin: self.env.load.margin(),
+            is_surge: self.surge.is_running(now),
+            has_large_state: !self.jobs.is_empty(),
+        }
     }
 
     fn compares_lists(&self, cx: &Cx<'_>) -> bool {

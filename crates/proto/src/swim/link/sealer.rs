@@ -18,7 +18,9 @@ use crate::wire::codecs::Codecs;
 use crate::wire::compress::{Compression, Compressor};
 use crate::wire::encrypt::{self, Key};
 use crate::wire::packet::{MAX_PARTS, Opened, Outbound, Unpacker, open_packet, pack_compound, seal_packet};
-use crate::wire::stream::{StreamError, StreamMessage, StreamReader, StreamSeal, seal_stream};
+use crate::wire::stream::{
+    LARGE_BYTES, Progress, StreamError, StreamMessage, StreamReader, StreamSeal, seal_stream,
+};
 
 /// Largest message that is sent on a stream, in bytes before encryption. Encrypted, it stays below the peers'
 /// limit of 20 MiB.
@@ -32,8 +34,6 @@ const LABEL_OVERHEAD: usize = 2;
 /// Shorter datagrams are not compressed: a lone ping or ack never shrinks, and trying dominates the idle CPU
 /// time.
 const COMPRESS_MIN: usize = 256;
-/// Longer messages are always compressed. A peer buffers few bytes for hosts that it does not list.
-const UNCOMPRESSED_MAX: usize = 256 << 10;
 /// Most buffers that are kept for reuse. One gossip round needs no more.
 const BUFFERS_KEPT: usize = 8;
 /// Largest buffer that is kept for reuse, in bytes.
@@ -95,8 +95,9 @@ impl Link {
         self.is_compression_suspended = is_suspended;
     }
 
+    /// A large message is always compressed: a peer buffers few bytes for hosts that it does not list.
     fn compresses(&self, config: &Config, message: &[u8]) -> bool {
-        config.compression && (!self.is_compression_suspended || message.len() > UNCOMPRESSED_MAX)
+        config.compression && (!self.is_compression_suspended || message.len() > LARGE_BYTES)
     }
 
     /// Takes back the buffer of a sent datagram.
@@ -217,25 +218,31 @@ impl Link {
         self.unpacker = unpacker;
     }
 
-    /// Passes the next bytes of a stream to its reader. Returns the message when it is complete.
-    pub(crate) fn read_stream<'r>(
+    /// Passes the next bytes of a stream to its reader, or none for its next step.
+    pub(crate) fn read_stream(
         &mut self,
         env: &mut Env,
-        reader: &'r mut StreamReader,
+        reader: &mut StreamReader,
         bytes: &[u8],
-    ) -> Result<Option<StreamMessage<'r>>, StreamError> {
-        let received = reader.buffered() + bytes.len();
-        let result = reader.push(bytes, &self.keyring.inbound(env.config()), &mut self.compressor);
+    ) -> Result<Progress, StreamError> {
+        let result = reader.step(bytes, &self.keyring.inbound(env.config()), &mut self.compressor);
 
         match &result {
-            Ok(Some(StreamMessage::PushPull(_))) => {
+            Ok(Progress::Complete) if matches!(reader.message(), Some(StreamMessage::PushPull(_))) => {
                 env.stats.states_received += 1;
-                env.stats.state_bytes_received += received as u64;
+                env.stats.state_bytes_received += reader.received() as u64;
             }
             Ok(_) => {}
             Err(_) => env.stats.bad_streams += 1,
         }
         result
+    }
+
+    /// Whether the compression of a message for a peer with these `codecs` takes too long for one step.
+    pub(crate) fn compresses_in_steps(config: &Config, message: &[u8], codecs: Codecs) -> bool {
+        config.compression
+            && message.len() > LARGE_BYTES
+            && choose_algorithm(config, codecs) == Compression::Lzw
     }
 
     /// Seals a message for a stream, compressed with one of the peer's `codecs`.
@@ -256,11 +263,21 @@ impl Link {
         sealed
     }
 
-    /// Seals a request for a stream, without compression.
-    pub(crate) fn seal_uncompressed(&mut self, env: &mut Env, message: &[u8]) -> Vec<u8> {
+    /// Seals a message for a stream, without compression.
+    pub(crate) fn seal_uncompressed(
+        &mut self,
+        env: &mut Env,
+        message: &[u8],
+        direction: Direction,
+    ) -> Vec<u8> {
         let nonce = self.nonces.next(&mut env.rng);
         let key = outgoing_key(&self.keyring, env.config());
-        let rules = StreamSeal { label: &env.config().label, send_label_header: true, key, compress: None };
+        let rules = StreamSeal {
+            label: &env.config().label,
+            send_label_header: direction == Direction::Request,
+            key,
+            compress: None,
+        };
 
         let mut sealed = Vec::new();
         seal_stream(message, &rules, &nonce, &mut self.compressor, &mut sealed);

@@ -1,0 +1,81 @@
+//! The work on large full states. It runs in steps of a few milliseconds, and the node answers pings between them.
+
+use alloc::boxed::Box;
+use core::time::Duration;
+
+use super::Gossip;
+use super::merges::Merge;
+use crate::swim::cx::Cx;
+use crate::swim::link::sealer::Direction;
+use crate::swim::machine::StreamId;
+use crate::swim::origin::Origin;
+use crate::swim::timer::Timer;
+use crate::wire::compress::Deflation;
+use crate::wire::stream::StreamReader;
+
+/// The time from one step to the next. It exceeds a step, so that the driver gets to wait for its sockets.
+const STEP_INTERVAL: Duration = Duration::from_millis(5);
+/// Most jobs that wait. Each holds a full state, so further ones run at once.
+const JOBS_MAX: usize = 4;
+
+/// Work that takes several steps.
+#[derive(Debug)]
+pub(super) enum Job {
+    /// Decompresses and validates the message of a stream.
+    Read(StreamId, StreamReader),
+    Merge(Box<Merge>),
+    /// Compresses a message, and writes it to a stream.
+    Write(StreamId, Direction, Deflation),
+}
+
+impl Gossip {
+    pub(super) fn run_at_once(&mut self, cx: &mut Cx<'_>, mut job: Job) {
+        while let Some(rest) = self.advance_job(cx, job) {
+            job = rest;
+        }
+    }
+
+    pub(super) fn run_in_steps(&mut self, cx: &mut Cx<'_>, job: Job) {
+        // An overloaded node would wait long for each step, and the stream would time out.
+        if self.jobs.len() >= JOBS_MAX || self.env.load.is_overloaded() {
+            return self.run_at_once(cx, job);
+        }
+
+        self.jobs.push_back(job);
+        if self.jobs.len() == 1 {
+            self.env.set_timer(Timer::Step, STEP_INTERVAL);
+        }
+    }
+
+    pub(super) fn run_next_step(&mut self, cx: &mut Cx<'_>) {
+        if let Some(rest) = self.jobs.pop_front().and_then(|job| self.advance_job(cx, job)) {
+            self.jobs.push_front(rest);
+        }
+        if !self.jobs.is_empty() {
+            self.env.set_timer(Timer::Step, STEP_INTERVAL);
+        }
+
+        // The other deadlines of this input have no peer.
+        (cx.origin, cx.connected_host, cx.certificate) = (Origin::UNKNOWN, None, None);
+    }
+
+    /// Runs one step, and returns the work that is left.
+    fn advance_job(&mut self, cx: &mut Cx<'_>, job: Job) -> Option<Job> {
+        match job {
+            Job::Read(id, _) | Job::Write(id, ..) if !self.streams.is_open(id) => None,
+            Job::Read(id, reader) => {
+                cx.certificate = self.streams.certificate(id);
+                self.read_stream(cx, id, reader, &[])
+            }
+            Job::Merge(merge) => self.advance_merge(cx, merge).map(Job::Merge),
+            Job::Write(id, direction, mut deflation) => {
+                let Some(message) = deflation.step() else {
+                    return Some(Job::Write(id, direction, deflation));
+                };
+                let sealed = self.link.seal_uncompressed(&mut self.env, &message, direction);
+                self.write_sealed(id, direction, sealed);
+                None
+            }
+        }
+    }
+}
