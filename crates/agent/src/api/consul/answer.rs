@@ -10,6 +10,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::revision::{Basis, Hashes, Revision};
 
+/// The usual number of headers of a response.
+const HEADERS: usize = 9;
+
 /// An encoded result. Clones share the body.
 #[derive(Clone, Debug)]
 pub(super) struct Answer {
@@ -75,6 +78,7 @@ impl Answer {
 impl IntoResponse for Answer {
     fn into_response(self) -> Response {
         let mut response = (self.status, Body::from(self.body)).into_response();
+        response.headers_mut().reserve(HEADERS);
         if let Some(content_type) = self.content_type {
             response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         }

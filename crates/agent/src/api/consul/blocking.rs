@@ -4,10 +4,11 @@
 //! change may concern, once for all its clients. It wakes them only if the encoding differs.
 
 use std::hash::{BuildHasher, Hash, RandomState};
+use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serfdom::Closed;
 use serfdom::duration::GoDuration;
@@ -62,8 +63,8 @@ pub(super) trait Source: 'static {
         false
     }
 
-    /// Whether a result can change although the state does not. Each request then encodes it.
-    fn is_volatile(_query: &Self::Query) -> bool {
+    /// Whether a result also depends on the coordinates. They can change with each probe, and wake no client.
+    fn reads_coordinates(_query: &Self::Query) -> bool {
         false
     }
 }
@@ -75,12 +76,19 @@ struct Table<S: Source> {
     /// The state of all answers in `indexes`. `None` until the first request.
     state: Option<S::State>,
     indexes: Indexes<S::Query>,
+    /// The number of probes before the answers that read coordinates.
+    probes: u64,
     has_follower: bool,
 }
 
 impl<S: Source> Results<S> {
     pub(super) fn new(floor: Arc<Floor>) -> Self {
-        Self(Arc::new(Mutex::new(Table { state: None, indexes: Indexes::new(floor), has_follower: false })))
+        Self(Arc::new(Mutex::new(Table {
+            state: None,
+            indexes: Indexes::new(floor),
+            probes: 0,
+            has_follower: false,
+        })))
     }
 
     /// Responds with the result of a query. If the client has that result, first waits for another.
@@ -114,8 +122,15 @@ impl<S: Source> Table<S> {
     async fn current(&mut self, cx: &Context, query: &S::Query, known: u64) -> ApiResult<Indexed> {
         // Boxed, because each open query would otherwise keep room for these futures.
         let state = Box::pin(self.advance(cx.core())).await?;
+        if S::reads_coordinates(query) {
+            let probes = cx.core().node().stats().gossip.probe_time.count();
+            if mem::replace(&mut self.probes, probes) != probes {
+                self.indexes.drop_answers(S::reads_coordinates);
+            }
+        }
+
         match self.indexes.get(query) {
-            Some(kept) if !S::is_volatile(query) && !kept.revision.is_behind(known) => Ok(kept),
+            Some(kept) if !kept.revision.is_behind(known) => Ok(kept),
             _ => Box::pin(self.encode(state, query, cx.url_length, known)).await,
         }
     }
@@ -127,6 +142,8 @@ impl<S: Source> Table<S> {
             && let Some(changes) = S::changes(&before, &state)
         {
             self.indexes.mark_outdated(|query| S::concerns(&changes, query));
+            // Distances may count from any member.
+            self.indexes.drop_answers(S::reads_coordinates);
         }
         Ok(state)
     }
@@ -264,8 +281,14 @@ fn respond(result: Indexed, known: u64) -> Response {
 pub(super) fn indexed(index: u64, answer: Answer) -> Response {
     let mut response = answer.into_response();
     let headers = response.headers_mut();
-    headers.insert("x-consul-index", index.into());
-    headers.insert("x-consul-knownleader", const { HeaderValue::from_static("true") });
-    headers.insert("x-consul-lastcontact", const { HeaderValue::from_static("0") });
+    headers.insert(const { HeaderName::from_static("x-consul-index") }, index.into());
+    headers.insert(
+        const { HeaderName::from_static("x-consul-knownleader") },
+        const { HeaderValue::from_static("true") },
+    );
+    headers.insert(
+        const { HeaderName::from_static("x-consul-lastcontact") },
+        const { HeaderValue::from_static("0") },
+    );
     response
 }

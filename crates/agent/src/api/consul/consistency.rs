@@ -1,6 +1,6 @@
 //! The parameters that choose who answers a read. Here the agent always does, as its own leader and without a cache.
 
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use serfdom::duration::GoDuration;
 
 use super::error::{ApiResult, bad_request};
@@ -27,7 +27,10 @@ pub(super) fn mode(cx: &Context) -> ApiResult<&'static str> {
 }
 
 pub(super) fn set_headers(cx: &Context, headers: &mut HeaderMap) -> ApiResult<()> {
-    headers.insert("x-consul-effective-consistency", HeaderValue::from_static(mode(cx)?));
+    headers.insert(
+        const { HeaderName::from_static("x-consul-effective-consistency") },
+        HeaderValue::from_static(mode(cx)?),
+    );
     if cx.has("cached") {
         headers.insert("x-cache", const { HeaderValue::from_static("MISS") });
     }

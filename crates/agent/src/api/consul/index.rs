@@ -122,6 +122,13 @@ impl<Q: Clone + Eq + Hash> Indexes<Q> {
         }
     }
 
+    /// Drops some answers, so that their next request encodes them. That wakes no client.
+    pub(super) fn drop_answers(&mut self, is_concerned: impl Fn(&Q) -> bool) {
+        for (_, entry) in self.entries.iter_mut().filter(|(query, _)| is_concerned(query)) {
+            self.answers_size -= entry.drop_answer();
+        }
+    }
+
     /// The queries that a client waits for, and whose result may have changed.
     pub(super) fn awaited_and_outdated(&self) -> Vec<Q> {
         let entries = self.entries.iter().filter(|(_, entry)| entry.is_outdated && entry.is_awaited());

@@ -6,7 +6,7 @@ use std::time::Instant;
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use axum::http::{Method, StatusCode, Uri};
-use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
 
@@ -15,7 +15,7 @@ use super::path::redirect_to_clean;
 use super::request::{Context, Operation};
 use super::{Api, agent, consistency, kv, local, query, refusals, register, rights, source, status};
 use crate::api::http::connection::Client;
-use crate::api::http::routes::{URL_MAX, authorize, forbid_caching_and_sniffing, logged, url_too_long};
+use crate::api::http::routes::{URL_MAX, admit, forbid_caching_and_sniffing, logged, url_too_long};
 
 /// Maximum size of a body, in bytes: twice the largest shared value, and the largest registration.
 const BODY_MAX: usize = 128 << 10;
@@ -36,8 +36,7 @@ pub(super) fn router(api: Arc<Api>) -> Router {
         .merge(queries)
         .merge(refusals::routes())
         .fallback(unknown_path)
-        .layer(from_fn(check_request))
-        .layer(from_fn(authorize::<BODY_MAX>))
+        // One layer does all, because each layer costs every request several allocations.
         .layer(from_fn_with_state(api, complete))
 }
 
@@ -45,11 +44,18 @@ async fn unknown_path(uri: Uri) -> ApiError {
     not_found(format!("unknown path '{}'; this agent serves only a part of Consul's API", logged(uri.path())))
 }
 
-/// One layer has all checks, because each layer costs every request several allocations.
-async fn check_request(cx: Context, route: Option<MatchedPath>, request: Request, next: Next) -> ApiResult {
+/// Runs all checks, and then the handler.
+async fn check_and_run(cx: Context, mut request: Request, next: Next) -> ApiResult {
+    set_bearer_token(&cx, request.headers_mut());
+    let _active = match admit(&cx.client, &mut request, BODY_MAX).await {
+        Ok(active) => active,
+        Err(refusal) => return Ok(refusal),
+    };
+
     let uri = request.uri();
+    let route = request.extensions().get::<MatchedPath>();
     if let Some(redirect) = redirect_to_clean(uri.path(), uri.query().unwrap_or_default())
-        && !is_literal(&cx, request.method(), route.as_ref(), uri.path()).await
+        && !Box::pin(is_literal(&cx, request.method(), route, uri.path())).await
     {
         return Ok(redirect);
     }
@@ -60,9 +66,11 @@ async fn check_request(cx: Context, route: Option<MatchedPath>, request: Request
     cx.check_scope(uri.path(), request.headers())?;
     consistency::mode(&cx)?;
 
-    let operation = Operation::of(request.method(), uri.path());
-    cx.check_datacenter(operation).await?;
+    if cx.has("dc") {
+        Box::pin(cx.check_datacenter(Operation::of(request.method(), uri.path()))).await?;
+    }
 
+    request.extensions_mut().insert(cx);
     Ok(next.run(request).await)
 }
 
@@ -80,7 +88,7 @@ async fn is_literal(cx: &Context, method: &Method, route: Option<&MatchedPath>, 
 async fn complete(
     State(api): State<Arc<Api>>,
     Extension(client): Extension<Arc<Client>>,
-    mut request: Request,
+    request: Request,
     next: Next,
 ) -> Response {
     let start = Instant::now();
@@ -91,9 +99,7 @@ async fn complete(
         url_too_long().into_response()
     } else {
         let cx = Context::new(api, client.clone(), path, query);
-        set_bearer_token(&cx, request.headers_mut());
-        request.extensions_mut().insert(cx);
-        next.run(request).await
+        check_and_run(cx, request, next).await.into_response()
     };
 
     match response.status() {

@@ -223,7 +223,7 @@ impl Source for Members {
         query.1.has_filter()
     }
 
-    fn is_volatile(query: &Self::Query) -> bool {
+    fn reads_coordinates(query: &Self::Query) -> bool {
         query.1.near.is_some() || matches!(query.0, Route::CoordinateNodes | Route::CoordinateNode(_))
     }
 }

@@ -1,11 +1,15 @@
 //! The routes of the API, and what all requests have in common.
 
+use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use axum::body::HttpBody;
 use axum::extract::{MatchedPath, Request};
-use axum::http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue};
-use axum::http::{Version, request::Parts};
+use axum::http::Version;
+use axum::http::header::{
+    CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, X_CONTENT_TYPE_OPTIONS,
+};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::{Router, body::Body, http::StatusCode, routing::get};
@@ -18,13 +22,14 @@ use utoipa::openapi::{Content, Deprecated, Ref, ResponseBuilder};
 use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::auth::{AuthError, bearer_token};
-use super::connection::Context;
+use super::connection::{Client, Context};
 use super::error::{ApiError, ApiResult, ErrorDocument, bad_request, error_document};
 use super::{
     deprecated, events, history, local, maintenance, members, page, queries, rights, service_discovery,
     services, status, values,
 };
 use crate::api::WRONG_TOKEN_DELAY;
+use crate::api::connection_limit::ActiveRequest;
 use crate::support::text::{printable, quote};
 use crate::telemetry::OTHER;
 
@@ -79,7 +84,7 @@ pub(super) fn documented_routes() -> Router {
         .routes(routes!(deprecated::deprecated_query))
         .routes(routes!(deprecated::deprecated_stats))
         .route_layer(from_fn(rights::check))
-        .route_layer(from_fn(authorize::<BODY_MAX>))
+        .route_layer(from_fn(authorize))
         .routes(routes!(status::health))
         .routes(routes!(status::ready))
         .split_for_parts();
@@ -138,9 +143,9 @@ pub(in crate::api) fn url_too_long() -> ApiError {
 }
 
 pub(in crate::api) fn forbid_caching_and_sniffing(headers: &mut HeaderMap) {
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(CACHE_CONTROL, const { HeaderValue::from_static("no-store") });
     // Names and payloads come from other nodes. A browser must not interpret them as HTML.
-    headers.insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
 }
 
 /// Formats a URL for the log: escaped, and cut after [`LOGGED_MAX`] bytes.
@@ -148,52 +153,58 @@ pub(in crate::api) fn logged(url: &str) -> String {
     printable(&url[..url.floor_char_boundary(LOGGED_MAX)])
 }
 
-/// Checks the authorization of a request, and reads its body of at most `MAX` bytes.
-pub(in crate::api) async fn authorize<const MAX: usize>(
-    cx: Context,
-    request: Request,
-    next: Next,
-) -> ApiResult {
-    let (mut parts, body) = request.into_parts();
-    complete_host(&mut parts);
-    if let Err(error) = authenticate(&cx, &parts) {
-        cx.api.logs.auth.log(format_args!(
-            "denied {}: {error} from={}",
-            logged(parts.uri.path()),
-            cx.address
-        ));
-        let status = match error {
-            AuthError::MissingToken | AuthError::WrongToken => StatusCode::UNAUTHORIZED,
-            AuthError::HostNotAllowed if parts.headers.get_all(HOST).iter().count() != 1 => {
-                StatusCode::BAD_REQUEST
-            }
-            _ => StatusCode::FORBIDDEN,
-        };
-        if error == AuthError::WrongToken {
-            sleep(WRONG_TOKEN_DELAY).await;
-            if cx.wrong_tokens.fetch_add(1, Relaxed) + 1 >= WRONG_TOKENS_MAX {
-                return Ok((status, [(CONNECTION, "close")], error.to_string()).into_response());
-            }
-        }
-        return Err((status, error.to_string()));
+async fn authorize(cx: Context, mut request: Request, next: Next) -> Result<Response, Response> {
+    let _active = admit(&cx, &mut request, BODY_MAX).await?;
+    Ok(next.run(request).await)
+}
+
+/// Checks the authorization of a request, and reads its body of at most `max` bytes. The connection then counts as
+/// active until the result is dropped.
+pub(in crate::api) async fn admit(
+    cx: &Client,
+    request: &mut Request,
+    max: usize,
+) -> Result<ActiveRequest, Response> {
+    complete_host(request);
+    // The rare futures are boxed, so that the others stay small.
+    if let Err(error) = authenticate(cx, request) {
+        let path = logged(request.uri().path());
+        cx.api.logs.auth.log(format_args!("denied {path}: {error} from={}", cx.address));
+        return Err(Box::pin(deny(cx, request.headers(), error)).await);
     }
     cx.slot.authenticate();
 
-    let late = |_| (StatusCode::REQUEST_TIMEOUT, format!("the body did not arrive within {BODY_TIMEOUT:?}"));
-    let read = timeout(BODY_TIMEOUT, read_body(body, MAX)).await.map_err(late)?;
-    let body = read?;
+    if !request.body().is_end_stream() {
+        let late = |_| {
+            Err((StatusCode::REQUEST_TIMEOUT, format!("the body did not arrive within {BODY_TIMEOUT:?}")))
+        };
+        let read = Box::pin(timeout(BODY_TIMEOUT, read_body(mem::take(request.body_mut()), max))).await;
+        *request.body_mut() = read.unwrap_or_else(late).map_err(IntoResponse::into_response)?.into();
+    }
+    Ok(cx.slot.begin())
+}
 
-    // The request is complete. From here on the connection counts as active.
-    let _active = cx.slot.begin();
-    Ok(next.run(Request::from_parts(parts, body.into())).await)
+async fn deny(cx: &Client, headers: &HeaderMap, error: AuthError) -> Response {
+    let status = match error {
+        AuthError::MissingToken | AuthError::WrongToken => StatusCode::UNAUTHORIZED,
+        AuthError::HostNotAllowed if headers.get_all(HOST).iter().count() != 1 => StatusCode::BAD_REQUEST,
+        _ => StatusCode::FORBIDDEN,
+    };
+    if error == AuthError::WrongToken {
+        sleep(WRONG_TOKEN_DELAY).await;
+        if cx.wrong_tokens.fetch_add(1, Relaxed) + 1 >= WRONG_TOKENS_MAX {
+            return (status, [(CONNECTION, "close")], error.to_string()).into_response();
+        }
+    }
+    (status, error.to_string()).into_response()
 }
 
 /// Admits a request, and gives its connection the rights of its token.
-fn authenticate(cx: &Context, request: &Parts) -> Result<(), AuthError> {
-    let token = match cx.api.auth.check(&request.headers, request.method.is_safe()) {
+fn authenticate(cx: &Client, request: &Request) -> Result<(), AuthError> {
+    let token = match cx.api.auth.check(request.headers(), request.method().is_safe()) {
         Ok(()) => None,
         Err(AuthError::WrongToken) => {
-            let secret = bearer_token(&request.headers)?;
+            let secret = bearer_token(request.headers())?;
             Some(cx.core().tokens().find(secret).ok_or(AuthError::WrongToken)?)
         }
         Err(error) => return Err(error),
@@ -205,11 +216,11 @@ fn authenticate(cx: &Context, request: &Parts) -> Result<(), AuthError> {
 
 /// Sets `Host` to the host that the request is for (RFC 9112, sections 3.2.2 and 3.3). An absolute URL overrides the
 /// header, and HTTP/1.0 needs none. A browser sends neither form to a server.
-fn complete_host(request: &mut Parts) {
-    if let Some(Ok(host)) = request.uri.authority().map(|host| host.as_str().parse()) {
-        request.headers.insert(HOST, host);
-    } else if request.version == Version::HTTP_10 {
-        request.headers.entry(HOST).or_insert(const { HeaderValue::from_static("localhost") });
+fn complete_host(request: &mut Request) {
+    if let Some(Ok(host)) = request.uri().authority().map(|host| host.as_str().parse()) {
+        request.headers_mut().insert(HOST, host);
+    } else if request.version() == Version::HTTP_10 {
+        request.headers_mut().entry(HOST).or_insert(const { HeaderValue::from_static("localhost") });
     }
 }
 

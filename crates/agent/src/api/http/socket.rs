@@ -61,9 +61,18 @@ impl AsyncRead for Socket {
     ) -> Poll<io::Result<()>> {
         loop {
             ready!(self.stream.poll_read_ready(cx))?;
-            match self.stream.try_read_buf(buffer) {
+
+            // A short read has emptied the socket. Telling the runtime so saves a system call for each request.
+            let mut is_short = false;
+            let result = self.stream.try_io(Interest::READABLE, || {
+                let read = self.stream.try_read_buf(buffer)?;
+                is_short = cfg!(target_os = "linux") && read > 0 && buffer.remaining() > 0;
+                if is_short { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
+            });
+            match result {
+                _ if is_short => return Poll::Ready(Ok(())),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                result => return Poll::Ready(result.map(drop)),
+                result => return Poll::Ready(result),
             }
         }
     }
