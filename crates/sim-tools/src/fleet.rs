@@ -167,3 +167,23 @@ impl Run {
         self.sim.nodes().all(|node| alive_members(node) == running && Some(node.state_digests()) == digests)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overloaded_nodes_agree_without_a_false_failure() {
+        let steps = measure(1, 100, 0.06);
+
+        assert!(steps.iter().all(|step| step.agreement.is_some() && step.false_failures == 0), "{steps:#?}");
+    }
+
+    #[test]
+    fn start_costs_a_node_fewer_datagrams_than_there_are_members() {
+        let [start, _, back] = measure(1, 200, 2.0);
+
+        assert!(start.datagrams < 200.0 && start.full_states < 16.0, "{start:?}");
+        assert!(start.agreement.unwrap() < 6.0 && back.agreement.unwrap() < 6.0, "{start:?} {back:?}");
+    }
+}
