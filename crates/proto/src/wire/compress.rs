@@ -115,12 +115,10 @@ impl Compressor {
     }
 }
 
-impl Inflation {
-    /// Prepares the decompression of the body of a compressed message. `None` unless it has LZW.
-    pub(crate) fn of_envelope(body: &[u8]) -> Option<Self> {
-        let Envelope { algorithm, packed } = Envelope::read(&mut Reader::new(body)).ok()?;
-        (algorithm == Compression::Lzw as u8).then(|| Self::new(packed.into_owned()))
-    }
+/// The codes in the body of a compressed message. `None` unless it has LZW.
+pub(crate) fn lzw_codes(body: &[u8]) -> Option<Cow<'_, [u8]>> {
+    let Envelope { algorithm, packed } = Envelope::read(&mut Reader::new(body)).ok()?;
+    (algorithm == Compression::Lzw as u8).then_some(packed)
 }
 
 fn put_envelope(algorithm: Compression, packed: &[u8], out: &mut Vec<u8>) {

@@ -6,7 +6,7 @@ use alloc::boxed::Box;
 
 use crate::prelude::*;
 use crate::wire::codecs::Codecs;
-use crate::wire::compress::{Compressor, Inflation};
+use crate::wire::compress::{Compressor, Inflation, lzw_codes};
 use crate::wire::encrypt;
 use crate::wire::encrypt::Key;
 use crate::wire::error::Malformed;
@@ -313,14 +313,14 @@ impl StreamReader {
         }
         let mut inflated = Vec::new();
         let body = &self.bytes[start..];
-        match codec.decompress(body, LARGE_BYTES, &mut inflated) {
+        let max = if lzw_codes(body).is_some() { LARGE_BYTES } else { MESSAGE_MAX };
+        match codec.decompress(body, max, &mut inflated) {
             Ok(_) => {}
-            Err(Malformed::InflatedTooLarge(_)) if let Some(inflation) = Inflation::of_envelope(body) => {
-                self.inflation = Some(Box::new(inflation));
+            Err(Malformed::InflatedTooLarge(_)) if let Some(codes) = lzw_codes(body) => {
+                self.inflation = Some(Box::new(Inflation::new(codes.into_owned())));
                 self.bytes = Vec::new();
                 return Ok(true);
             }
-            Err(Malformed::InflatedTooLarge(_)) => _ = codec.decompress(body, MESSAGE_MAX, &mut inflated)?,
             Err(error) => return Err(error),
         }
         self.set_inflated(inflated).map(|()| true)

@@ -73,8 +73,6 @@ pub struct Members {
     by_host: Option<HashTable<Slot>>,
     hasher: FixedState,
     counts: [usize; State::Left as usize + 1],
-    /// The sum of the hashes of the present members.
-    digest: u64,
     /// The total size of all oversized announcements, in bytes.
     oversized: usize,
     /// `None` if the local node has no site.
@@ -85,11 +83,6 @@ pub struct Members {
 fn oversized(identity: &Identity) -> usize {
     let len = identity.name.as_bytes().len() + identity.meta.len() + identity.addr.host.as_bytes().len();
     if len > USUAL_CLAIM_MAX { len } else { 0 }
-}
-
-/// What a member adds to [`Members::digest`].
-fn digest_of(member: &Member) -> u64 {
-    if member.state.is_gone() { 0 } else { ring_hash(member.name.as_bytes()).into() }
 }
 
 impl Members {
@@ -146,11 +139,6 @@ impl Members {
     /// The number of members that are alive or suspect.
     pub fn present(&self) -> usize {
         self.count(State::Alive) + self.count(State::Suspect)
-    }
-
-    /// A number that is equal on nodes that list the same members as present.
-    pub(crate) fn digest(&self) -> u64 {
-        self.digest
     }
 
     /// The number of members in this state.
@@ -215,7 +203,6 @@ impl Members {
     /// Adds a member to the slots and the indexes, but not to the ring.
     fn store(&mut self, member: Member) -> Slot {
         self.counts[member.state as usize] += 1;
-        self.digest += digest_of(&member);
         self.oversized += oversized(&member.identity);
         let slot = Slot::from_index(self.slots.insert(member));
         if let Some(sites) = &mut self.sites {
@@ -233,10 +220,7 @@ impl Members {
 
     /// Sets the state of a member. If the state changes, `since` is set to `at`.
     pub(super) fn set_state(&mut self, slot: Slot, state: State, at: Instant) {
-        self.digest -= digest_of(&self[slot]);
         let old = mem::replace(&mut self[slot].state, state);
-        self.digest += digest_of(&self[slot]);
-
         if old != state {
             self[slot].since = Some(at);
             self.counts[old as usize] -= 1;
@@ -255,7 +239,6 @@ impl Members {
     fn remove(&mut self, slot: Slot) -> Member {
         let member = self.slots.remove(slot.index());
         self.counts[member.state as usize] -= 1;
-        self.digest -= digest_of(&member);
         self.oversized -= oversized(&member.identity);
         if let Some(sites) = &mut self.sites {
             sites.remove(slot);

@@ -11,7 +11,7 @@ use crate::prelude::*;
 
 const LITERAL_BITS: u8 = 8;
 /// Most plain bytes of one step. Compressing them takes one or two milliseconds.
-const STEP_BYTES: usize = 96 << 10;
+const STEP_BYTES: usize = 64 << 10;
 
 /// An encoder and a decoder. Each is allocated on first use and then reused.
 #[derive(Default, derive_more::Debug)]
@@ -80,7 +80,7 @@ pub(crate) struct Inflation {
 }
 
 impl Inflation {
-    pub(super) fn new(codes: Vec<u8>) -> Self {
+    pub(crate) fn new(codes: Vec<u8>) -> Self {
         let decoder = Decoder::new(BitOrder::Lsb, LITERAL_BITS);
         Self { decoder, position: Position::default(), codes, plain: Vec::new() }
     }
@@ -115,13 +115,16 @@ impl Deflation {
     /// Returns the compressed message after the last step, or the plain one if that is shorter.
     pub(crate) fn step(&mut self) -> Option<Vec<u8>> {
         let rest = &self.plain[self.read..];
-        let mut encoder = self.encoder.into_vec(&mut self.codes);
         if rest.len() > STEP_BYTES {
-            encoder.encode(&rest[..STEP_BYTES]).status.expect("every byte is a literal");
-            self.read += STEP_BYTES;
+            // `IntoVec::encode` never returns for a part of a message. A code has at most 12 bits.
+            let written = self.codes.len();
+            self.codes.resize(written + 2 * STEP_BYTES, 0);
+            let step = self.encoder.encode_bytes(&rest[..STEP_BYTES], &mut self.codes[written..]);
+            self.codes.truncate(written + step.consumed_out);
+            self.read += step.consumed_in;
             return None;
         }
-        encoder.encode_all(rest).status.expect("every byte is a literal");
+        self.encoder.into_vec(&mut self.codes).encode_all(rest).status.expect("every byte is a literal");
 
         let mut message = Vec::new();
         put_envelope(Compression::Lzw, &self.codes, &mut message);
@@ -132,7 +135,7 @@ impl Deflation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::compress::Compressor;
+    use crate::wire::compress::{Compressor, lzw_codes};
 
     #[test]
     fn steps_give_the_result_of_one_call() {
@@ -147,7 +150,7 @@ mod tests {
             assert!(results.iter().all(Option::is_none));
 
             for (max, result) in [(len, Ok(plain)), (len - 1, Err(Malformed::InflatedTooLarge(len - 1)))] {
-                let mut inflation = Inflation::of_envelope(&expected[1..]).unwrap();
+                let mut inflation = Inflation::new(lzw_codes(&expected[1..]).unwrap().into_owned());
                 assert!((0..10).find_map(|_| inflation.step(max).transpose()) == Some(result), "{len}");
             }
         }
