@@ -314,6 +314,7 @@ impl Gossip {
         }
 
         let members = self.view.members();
+        self.env.load.set_busy_peers(self.surge.is_growing(self.env.now()));
         // Between sites, bytes are scarcer than processor time.
         let is_busy = self.env.load.is_overloaded() || self.surge.is_running(self.env.now());
         self.link.suspend_compression(is_busy && !members.has_remote_sites());

@@ -24,6 +24,8 @@ const MEAN_WEIGHT: u32 = 4;
 pub(crate) struct Load {
     last_delay: Duration,
     mean_delay: Duration,
+    /// Whether many members are starting. They are busy then, even if this node is not.
+    has_busy_peers: bool,
 }
 
 /// What the layer above needs to shed work.
@@ -33,6 +35,8 @@ pub(crate) struct Strain {
     pub(crate) margin: Duration,
     /// Whether so many members join that this node does not gossip about them.
     pub(crate) is_surge: bool,
+    /// Whether the surge is expected to bring further members.
+    pub(crate) is_growing: bool,
     /// Whether this node is working on a large full state.
     pub(crate) has_large_state: bool,
 }
@@ -51,7 +55,21 @@ impl Load {
         self.mean_delay = self.mean_delay - self.mean_delay / MEAN_WEIGHT + delay / MEAN_WEIGHT;
     }
 
-    /// The time before which no answer of a peer is expected. Zero unless this node is overloaded.
+    pub(crate) fn set_busy_peers(&mut self, are_busy: bool) {
+        self.has_busy_peers = are_busy;
+    }
+
+    /// The time before which no answer of a peer is expected. Zero without load.
+    pub(crate) fn answer_time(&self, config: &Config) -> Duration {
+        if self.has_busy_peers { self.margin().max(config.probe_timeout) } else { self.margin() }
+    }
+
+    /// How often a message about a member is sent, in place of the `usual` number.
+    pub(crate) fn transmissions(&self, config: &Config, usual: u32) -> u32 {
+        if self.is_overloaded() { usual.min(two_rounds(config).max(usual / 2)) } else { usual }
+    }
+
+    /// The time by which the load may delay an exchange with a peer. Zero unless this node is overloaded.
     pub(crate) fn margin(&self) -> Duration {
         self.mean_delay.saturating_sub(USUAL_DELAY).saturating_mul(MARGIN_FACTOR)
     }
@@ -64,6 +82,11 @@ impl Load {
     pub(crate) fn pause(&self, config: &Config, usual: Duration) -> Duration {
         self.margin().min(config.probe_timeout).max(usual)
     }
+}
+
+/// The transmissions that reach the neighbours in both directions of the ring.
+pub(crate) fn two_rounds(config: &Config) -> u32 {
+    u32::try_from(config.gossip_nodes.max(1).saturating_mul(2)).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]

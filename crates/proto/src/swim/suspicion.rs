@@ -94,6 +94,7 @@ impl Suspicion {
     /// Starts the timeout anew. The confirmations stay.
     pub(crate) fn restart(&mut self, now: Instant) {
         self.began = now;
+        self.last_calls = None;
     }
 
     /// Whether this node has no evidence, and received its `last_answer` of any peer before the suspicion.

@@ -7,6 +7,7 @@ mod seeds;
 mod simulator;
 mod sites;
 mod state;
+mod surges;
 mod testbed;
 mod trust;
 mod unreachable;

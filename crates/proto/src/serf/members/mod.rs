@@ -37,6 +37,7 @@ use crate::serf::config::Config;
 use crate::serf::context::Context;
 use crate::serf::event::{MemberChange, MemberEventKind};
 use crate::serf::lamport::{LamportClock, TRUSTED_MAX};
+use crate::serf::mark;
 use crate::serf::member::Status;
 use crate::serf::message::{Exchange, encode};
 use crate::serf::output::broadcast::QueueKind;
@@ -581,7 +582,10 @@ pub(crate) fn joins_in_surge(cx: &Context, table: &Table, name: &[u8]) -> bool {
         Status::Leaving => false,
         Status::None | Status::Failed | Status::Left => true,
     };
-    cx.strain.is_surge && table.get(name).is_none_or(is_joining)
+    cx.strain.is_surge
+        && table
+            .get(name)
+            .is_none_or(|record| mark::has_lineage(&record.identity().meta) && is_joining(record))
 }
 
 /// Whether the return of this member counts as a flap.

@@ -23,8 +23,9 @@ use crate::swim::{Backoff, Instant, Name, Peer, SMALL_CLUSTER, Severity};
 /// The first pause between two rounds of questions. It doubles with each round, as does the number of peers.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 const DOUBLINGS_MAX: u32 = 5;
-/// The nodes of a large cluster that ask all peers soon. Their first round has a further question for this many members.
-const QUESTIONERS: usize = 4;
+/// In a large cluster, one further node asks many peers after this many rounds.
+const ROUNDS_PER_QUESTIONER: usize = 8;
+/// Its first round has a further question for this many members.
 const MEMBERS_PER_QUESTION: usize = 256;
 /// After this many stream timeouts without progress, the live peers that are left count as silent.
 const STALLED_TIMEOUTS: u32 = 6;
@@ -65,8 +66,8 @@ pub(super) struct CatchUp {
     consulted: [BTreeMap<Name, usize>; 4],
     /// The members and seeds that this node knew of in its last round.
     size: Option<usize>,
-    /// The first round since a further peer was consulted, or a repair brought news.
-    stalled_since: Option<Instant>,
+    /// For each set, the first round in which this node has waited for a live peer without progress.
+    stalled_since: [Option<Instant>; 4],
     rounds: u32,
     next_round: Option<Instant>,
 }
@@ -95,7 +96,7 @@ impl CatchUp {
         self.given_up.clear();
         self.was_complete = is_complete;
         self.rounds = 0;
-        self.stalled_since = None;
+        self.stalled_since = [None; 4];
     }
 
     /// Ends the wait for silent members and seeds. The live members are still asked.
@@ -131,13 +132,13 @@ impl CatchUp {
         } else if let Some(size) = source.size.filter(|_| !self.is_caught_up(set)) {
             let is_new = self.consulted[set as usize].insert(source.peer.name().into(), size).is_none();
             if is_new {
-                self.record_progress();
+                self.record_progress(set);
             }
         }
     }
 
-    pub(super) fn record_progress(&mut self) {
-        self.stalled_since = None;
+    pub(super) fn record_progress(&mut self, set: Set) {
+        self.stalled_since[set as usize] = None;
     }
 
     /// For peers that have not caught up either: the members and seeds that this node knows of. 0 if it cannot tell.
@@ -150,7 +151,7 @@ impl CatchUp {
     pub(super) fn schedule(&mut self, now: Instant, cluster: Cluster) {
         if cluster != Cluster::Complete || self.behind() == 0 {
             self.next_round = None;
-            self.stalled_since = None;
+            self.stalled_since = [None; 4];
         } else {
             self.next_round.get_or_insert(now);
         }
@@ -174,13 +175,16 @@ impl CatchUp {
         }
 
         self.size = count_cluster(table, kinship, unlisted);
-        let mut peers_max = 1 << self.rounds.min(DOUBLINGS_MAX);
-        if self.is_accepted || asks_many(cx, table) {
-            peers_max *= 1 + table.present() / MEMBERS_PER_QUESTION;
-        } else if self.rounds > 1 {
-            (peers_max, self.rounds) = (1, DOUBLINGS_MAX);
-        }
-        self.next_round = Some(cx.now() + Backoff::doubling(PAUSE_MIN, DOUBLINGS_MAX).after(self.rounds));
+        let pauses = Backoff::doubling(PAUSE_MIN, DOUBLINGS_MAX);
+        let (peers_max, pause) = if self.asks_many(cx, table) {
+            let first = 1 + table.present() / MEMBERS_PER_QUESTION;
+            (first << self.rounds.min(DOUBLINGS_MAX), pauses.after(self.rounds))
+        } else if self.rounds < 2 {
+            (1, pauses.after(2))
+        } else {
+            (1, pauses.after(DOUBLINGS_MAX) * if cx.strain.is_growing { 4 } else { 1 })
+        };
+        self.next_round = Some(cx.now() + pause);
         self.end_stalled_waits(cx, table, kinship, unlisted);
         if is_repairing {
             return Vec::new();
@@ -199,6 +203,10 @@ impl CatchUp {
                 !consulted.contains_key(record.name()) && (set == Set::MemberStates || !is_refused)
             });
             let chosen: Vec<Peer> = unconsulted.take(peers_max).map(|record| record.to_peer()).collect();
+
+            if chosen.is_empty() {
+                self.record_progress(set);
+            }
 
             // The state of a failed member is hidden, so it cannot be missing.
             if chosen.is_empty()
@@ -219,30 +227,38 @@ impl CatchUp {
         peers
     }
 
+    /// Whether this node asks many peers in each round. Further nodes do as time passes, since the first may be stuck.
+    fn asks_many(&self, cx: &Context, table: &Table) -> bool {
+        let mut earlier =
+            table.iter().filter(|record| extension::is_reader(record) && record.name() < cx.name());
+        let mut is_questioner = || earlier.nth(self.rounds as usize / ROUNDS_PER_QUESTIONER).is_none();
+        self.is_accepted || table.present() <= SMALL_CLUSTER || (!cx.strain.is_growing && is_questioner())
+    }
+
     /// A live peer can withhold its entries for ever. An operator ends that wait. With roles a majority does too, or
     /// one stolen member could keep a cluster from starting.
     fn end_stalled_waits(&mut self, cx: &mut Context, table: &Table, kinship: &Kinship, unlisted: Unlisted) {
-        let stalled = cx.now().since(*self.stalled_since.get_or_insert_with(|| cx.now()));
-        if stalled < cx.config().gossip.stream_timeout.saturating_mul(STALLED_TIMEOUTS) {
-            return;
-        }
-
-        let before = self.behind();
-        if self.is_accepted || (cx.enforces_roles() && self.has_majority(kinship, unlisted)) {
-            self.complete(Set::Values);
-        }
-        let (present, _) = kinship.count_members(table);
-        for set in [Set::MemberStates, Set::Parts] {
-            if cx.enforces_roles() && 2 * (1 + self.consulted[set as usize].len()) > present {
-                self.complete(set);
+        let now = cx.now();
+        let patience = cx.config().gossip.stream_timeout.saturating_mul(STALLED_TIMEOUTS);
+        for set in Set::ALL {
+            if self.is_caught_up(set)
+                || now.since(*self.stalled_since[set as usize].get_or_insert(now)) < patience
+            {
+                continue;
             }
-        }
 
-        if self.behind() != before {
-            let text = format_args!(
-                "this node no longer waits for the members that sent no state for {stalled:.0?}"
-            );
-            cx.log(Severity::Warn, text);
+            let has_majority = match set {
+                Set::Values => self.has_majority(kinship, unlisted),
+                _ => 2 * (1 + self.consulted[set as usize].len()) > kinship.count_members(table).0,
+            };
+            if (set == Set::Values && self.is_accepted) || (cx.enforces_roles() && has_majority) {
+                self.complete(set);
+                let what = if set == Set::Values { "values" } else { "states" };
+                let text = format_args!(
+                    "this node no longer waits for members that sent no {what} for {patience:.0?}"
+                );
+                cx.log(Severity::Warn, text);
+            }
         }
     }
 
@@ -279,12 +295,6 @@ impl CatchUp {
         let of_peers = consulted.values().max().map_or(0, |size| size.saturating_sub(unlisted.dismissed));
         2 * (1 + consulted.len()) > own.max(of_peers)
     }
-}
-
-/// Whether this node asks many peers in each round.
-fn asks_many(cx: &Context, table: &Table) -> bool {
-    let mut earlier = table.iter().filter(|record| extension::is_reader(record) && record.name() < cx.name());
-    table.present() <= SMALL_CLUSTER || earlier.nth(QUESTIONERS - 1).is_none()
 }
 
 /// The members and seeds that may have values, this node included. `None` while its seeds are being tried.

@@ -145,8 +145,12 @@ impl Repairs {
     fn pause(&self, cx: &Context) -> Duration {
         let gossip = &cx.config().gossip;
         let usual = Backoff::doubling(gossip.probe_timeout / PAUSE_PART, DOUBLINGS_MAX).after(self.fruitless);
-        let is_in_flux = cx.strain.is_surge && self.set == Set::MemberStates;
-        let in_surge = if is_in_flux { gossip.probe_timeout } else { Duration::ZERO };
+        // While members arrive, their states follow the push/pulls.
+        let in_surge = match self.set {
+            Set::MemberStates if cx.strain.is_growing => gossip.stream_timeout,
+            Set::MemberStates | Set::Parts if cx.strain.is_surge => gossip.probe_interval,
+            _ => Duration::ZERO,
+        };
         usual.max(in_surge).max(cx.strain.margin.saturating_mul(2))
     }
 

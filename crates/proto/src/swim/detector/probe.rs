@@ -249,8 +249,9 @@ impl Prober {
         }
 
         let sent = env.now();
-        let Waits { ack: ack_wait, travel } =
-            round_trips.waits(env.config(), view.members(), target).with_load(env.load.margin());
+        let Waits { ack: ack_wait, travel } = round_trips
+            .waits(env.config(), view.members(), target)
+            .with_load(env.load.answer_time(env.config()));
         let dial_at = sent + first_wait(env.config()).max(travel);
         let timeout = sent + env.config().probe_timeout.max(travel);
         let deadline = sent + interval.max(travel.saturating_mul(TRAVELS));

@@ -286,7 +286,8 @@ impl Disseminator {
 
 /// How often each message is sent.
 fn transmissions(env: &Env, view: &View) -> u32 {
-    retransmit_limit(env.config().retransmit_mult, view.members().known())
+    let usual = retransmit_limit(env.config().retransmit_mult, view.members().known());
+    env.load.transmissions(env.config(), usual)
 }
 
 /// `member` is the member at this address, if known.

@@ -12,7 +12,7 @@ use crate::swim::env::Env;
 use crate::swim::identity::{Name, Peer};
 use crate::swim::link::parts::{PART_OVERHEAD, Parts};
 use crate::swim::link::sealer::{Link, usual_room};
-use crate::swim::load::SMALL_CLUSTER;
+use crate::swim::load::{SMALL_CLUSTER, two_rounds};
 use crate::swim::member::{Member, Slot};
 use crate::swim::members::table::RingDirection;
 use crate::swim::members::view::View;
@@ -76,11 +76,11 @@ impl SelectiveGossip {
         let recipients = self.choose_recipients(env, view, &is_recipient);
 
         let most = link.broadcast_max(env.config()) + PART_OVERHEAD;
-        let mut transmissions = retransmit_limit(env.config().retransmit_mult, view.members().known());
+        let usual = retransmit_limit(env.config().retransmit_mult, view.members().known());
+        let mut transmissions = env.load.transmissions(env.config(), usual);
         // In a large cluster, the digests in each probe find the rare miss for less than further rounds cost.
         if matches!(self.timer, Timer::StateGossip(_)) && view.members().known() > SMALL_CLUSTER {
-            let of_two_rounds = u32::try_from(env.config().gossip_nodes.max(1).saturating_mul(2));
-            transmissions = transmissions.min(of_two_rounds.unwrap_or(u32::MAX));
+            transmissions = transmissions.min(two_rounds(env.config()));
         }
         // Two rounds reach the neighbours in both directions. Sites can double their number.
         let transmissions = transmissions + if view.members().has_remote_sites() { 2 } else { 0 };

@@ -260,6 +260,11 @@ impl Streams {
         })
     }
 
+    /// Whether a complete message waits for its steps. It counts even if the connection breaks.
+    pub(crate) fn has_unhandled_message(&self, id: StreamId) -> bool {
+        self.open.get(&id).is_some_and(|stream| stream.has_message && !matches!(stream.role, Role::Replying))
+    }
+
     pub(crate) fn is_open(&self, id: StreamId) -> bool {
         self.open.contains_key(&id)
     }

@@ -4,11 +4,13 @@
 //! its member list to a few peers instead, and the side that lacks members starts a push/pull.
 //!
 //! ```text
-//!   a join is withheld ─► digests to random members, then to both neighbours in the ring ─► quiet
-//!                            │ the peer lists other members
-//!                            ▼
-//!                         push/pull after a pause ─► further joins are withheld
+//!   a join is withheld ─► pause ─► digests to the seed, both neighbours in the ring, and random members ─► quiet
+//!           ▲                         │ a peer lists other members
+//!           └──── push/pull ◄─────────┘
 //! ```
+//!
+//! A node that has just joined pulls from its seed, as long as that has all that its peers announce. The others
+//! have probably joined there too, so one exchange replaces several rounds among random members.
 //!
 //! Only a withheld join causes digests. So lists that differ for good, as by a policy, cause no lasting traffic.
 
@@ -17,8 +19,9 @@ use core::time::Duration;
 
 use crate::swim::backoff::Backoff;
 use crate::swim::env::Env;
-use crate::swim::identity::Peer;
+use crate::swim::identity::{Address, Peer};
 use crate::swim::load::SMALL_CLUSTER;
+use crate::swim::member::{Member, State};
 use crate::swim::members::table::{Members, RingDirection};
 use crate::swim::message::encode;
 use crate::swim::time::Instant;
@@ -33,11 +36,33 @@ const JOINS_MIN: usize = 16;
 const MEMBERS_PER_JOIN: usize = 64;
 /// In this many probe intervals, the joins that begin a surge are forgotten.
 const WINDOW_INTERVALS: u32 = 5;
-/// The recipients of the digests after a withheld join; `None` is a random member. Random ones alone miss a few.
-const ROUNDS: [Option<RingDirection>; 6] =
-    [None, None, Some(RingDirection::Forwards), Some(RingDirection::Backwards), None, None];
+/// The recipients of the digests after a withheld join. Random ones alone miss a few members.
+const ROUNDS: [Audience; 6] = [
+    Audience::Seed,
+    Audience::Random,
+    Audience::Neighbour(RingDirection::Forwards),
+    Audience::Neighbour(RingDirection::Backwards),
+    Audience::Random,
+    Audience::Seed,
+];
 /// The pause after a push/pull is this many times its duration, so busy peers and slow links get fewer.
-const PAUSE_FACTOR: u32 = 4;
+const PAUSE_FACTOR: u32 = 16;
+/// The shortest pause is the probe timeout. It doubles this often while the seed has ever more members.
+const DOUBLINGS_MAX: u32 = 3;
+/// Most push/pulls that one digest causes.
+const ATTEMPTS_MAX: u32 = 3;
+/// How long after its join a node pulls from its seed, and up to how many members. More would overload the seed.
+const SEED_TIME: Duration = Duration::from_secs(120);
+const SEED_MEMBERS_MAX: usize = 1500;
+
+/// The recipient of a digest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Audience {
+    /// Without a seed, a random member.
+    Seed,
+    Neighbour(RingDirection),
+    Random,
+}
 
 messages! {
     /// The present members of a node. To other programs, it is a [`Nack`](crate::wire::swim::Nack) without a probe.
@@ -81,20 +106,35 @@ pub(crate) struct Surge {
     /// The peer with the longest list since the last push/pull.
     source: Option<Source>,
     next_pull: Instant,
+    seed: Option<Seed>,
+}
+
+/// The peer that has answered the first join of this node.
+#[derive(Debug)]
+struct Seed {
+    addr: Address,
+    until: Instant,
+    pulls: u32,
 }
 
 /// A peer that lists members that this node lacks.
 #[derive(Debug)]
-pub(crate) struct Source {
+struct Source {
     /// `None` if this node does not list it. Datagrams are easily forged, so it is not dialled then.
-    pub(crate) peer: Option<Peer>,
+    peer: Option<Peer>,
     members: u64,
     digest: u64,
+    attempts: u32,
 }
 
 impl Source {
+    fn has_more(&self, members: &Members) -> bool {
+        self.members > members.present() as u64
+    }
+
     fn has_news(&self, members: &Members) -> bool {
-        self.members >= members.present() as u64 && self.digest != members.digest()
+        self.has_more(members)
+            || (self.members == members.present() as u64 && self.digest != members.digest())
     }
 }
 
@@ -103,21 +143,27 @@ impl Surge {
         self.has_begun && now < self.calm_at
     }
 
-    /// Whether joins have been withheld within the last two rounds of digests.
+    /// Whether further members are expected: no peers have confirmed the list since the last withheld join.
     pub(crate) fn is_growing(&self, now: Instant) -> bool {
-        self.is_running(now) && self.round < 2
+        self.is_running(now) && (self.round < 2 || self.source.is_some())
     }
 
     /// Counts joins, after which the cluster has this many members.
     pub(crate) fn record_joins(&mut self, env: &Env, joins: usize, members: usize) {
-        let window = env.config().probe_interval.saturating_mul(WINDOW_INTERVALS);
-        let full = env.now() + window;
-        let joins_min = JOINS_MIN + members / MEMBERS_PER_JOIN;
-        let share = (window / joins_min as u32).saturating_mul(joins as u32);
+        let full = env.now() + window(env);
+        let share = (window(env) / joins_min(members) as u32).saturating_mul(joins as u32);
 
         let was_running = self.is_running(env.now());
-        self.calm_at = full.min(self.calm_at.max(env.now()) + share);
-        self.has_begun = was_running || (self.calm_at == full && members > SMALL_CLUSTER);
+        self.calm_at = full.min(self.calm_at.max(env.now()) + share).max(self.calm_at);
+        self.has_begun = was_running || (self.calm_at >= full && members > SMALL_CLUSTER);
+    }
+
+    /// Begins a surge at once if a peer lists enough further members.
+    pub(crate) fn expect_members(&mut self, env: &Env, own: usize, of_peer: usize) {
+        let joins = of_peer.min(env.config().limits.max_members).saturating_sub(own);
+        if joins > joins_min(own + joins) {
+            self.record_joins(env, joins, own + joins);
+        }
     }
 
     /// Records a join that this node does not pass on. The rounds of digests begin anew.
@@ -128,20 +174,32 @@ impl Surge {
         }
     }
 
-    /// Returns the direction of the neighbour that gets the digest that is due. `None` for a random member.
-    pub(crate) fn begin_round(&mut self, env: &mut Env) -> Option<RingDirection> {
-        let recipient = *ROUNDS.get(self.round)?;
+    pub(crate) fn record_seed(&mut self, now: Instant, addr: &Address) {
+        self.seed.get_or_insert_with(|| Seed { addr: addr.clone(), until: now + SEED_TIME, pulls: 0 });
+    }
+
+    /// The seed, while this node prefers it to other members.
+    pub(crate) fn seed<'m>(&self, now: Instant, members: &'m Members) -> Option<&'m Member> {
+        let seed =
+            self.seed.as_ref().filter(|seed| now < seed.until && members.known() <= SEED_MEMBERS_MAX)?;
+        members.iter().find(|member| member.state == State::Alive && member.addr.same_socket(&seed.addr))
+    }
+
+    /// Returns the recipient of the digest that is due.
+    pub(crate) fn begin_round(&mut self, env: &mut Env) -> Option<Audience> {
+        let audience = *ROUNDS.get(self.round)?;
         self.round += 1;
         if self.round < ROUNDS.len() {
             self.schedule_round(env);
         }
-        recipient
+        Some(audience)
     }
 
+    /// A reply is of no use before this node may pull again.
     fn schedule_round(&self, env: &mut Env) {
         let pauses = Backoff::doubling(env.config().gossip_interval, ROUNDS.len() as u32);
-        let pause = pauses.after(self.round as u32 / 2).max(env.load.margin());
-        env.set_timer(Timer::SurgeDigest, pause);
+        let due = env.now() + pauses.after(self.round as u32 / 2).max(env.load.margin());
+        env.timers.set(Timer::SurgeDigest, due.max(self.next_pull));
     }
 
     /// Plans a push/pull if the sender of a digest lists further members.
@@ -152,26 +210,60 @@ impl Surge {
         peer: Option<Peer>,
         list: ListDigest<'_>,
     ) {
-        let source = Source { peer, members: list.members, digest: list.digest };
-        let rank = |source: &Source| (source.has_news(members), source.peer.is_some(), source.members);
-        if source.has_news(members) && self.source.as_ref().is_none_or(|best| rank(best) <= rank(&source)) {
+        self.expect_members(env, members.present(), usize::try_from(list.members).unwrap_or(usize::MAX));
+
+        let source = Source { peer, members: list.members, digest: list.digest, attempts: 0 };
+        let rank = |source: &Source| (source.has_more(members), source.peer.is_some(), source.members);
+        if self.source.as_ref().is_none_or(|best| rank(best) <= rank(&source)) && source.has_news(members) {
             self.source = Some(source);
             self.schedule_pull(env);
         }
     }
 
-    /// Returns the source of the push/pull that is due, unless its members have arrived meanwhile.
-    pub(crate) fn begin_pull(&mut self, env: &Env, members: &Members) -> Option<Source> {
-        let source = self.source.take().filter(|source| source.has_news(members))?;
+    /// Returns the peer of the push/pull that is due, unless the members have arrived meanwhile.
+    pub(crate) fn begin_pull(&mut self, env: &Env, members: &Members, random: Peer) -> Option<Peer> {
+        let mut source =
+            self.source.take().filter(|it| it.attempts < ATTEMPTS_MAX && it.has_news(members))?;
+        if let Some(seed) = &mut self.seed {
+            seed.pulls = seed.pulls.saturating_add(1);
+        }
+
+        let seed = self.seed(env.now(), members).map(|member| member.peer());
+        let peer = seed.or_else(|| source.peer.take()).unwrap_or(random);
+        source.attempts += 1;
+        self.source = Some(source);
+
         self.next_pull = env.now() + env.config().stream_timeout;
-        Some(source)
+        Some(peer)
     }
 
-    /// Records the end of a push/pull that this node has started.
-    pub(crate) fn end_pull(&mut self, env: &mut Env, duration: Duration) {
+    /// Records the end of a push/pull that this node has started, with any result.
+    pub(crate) fn end_pull(&mut self, env: &mut Env, members: &Members, duration: Duration) {
+        let now = env.now();
+        self.source.take_if(|source| !source.has_news(members));
+
+        let mut doublings = 0;
+        if let Some(seed) = &mut self.seed {
+            if self.source.as_ref().is_some_and(|source| source.attempts > 0) {
+                seed.until = now;
+            } else if now < seed.until {
+                doublings = seed.pulls;
+            }
+        }
+
         let config = env.config();
-        let pause = duration.saturating_mul(PAUSE_FACTOR).max(env.load.margin()).max(config.probe_timeout);
-        self.next_pull = env.now() + pause.min(config.stream_timeout);
+        let shortest = Backoff::doubling(config.probe_timeout, DOUBLINGS_MAX).after(doublings);
+        let pause = duration.saturating_mul(PAUSE_FACTOR).max(env.load.margin()).max(shortest);
+        let pause = pause.min(config.stream_timeout);
+        self.next_pull = now + pause;
+
+        // This node learns of few joins during the pause. That is no calm, if it has just learned of many.
+        if self.is_running(now + window(env) / 2) {
+            self.calm_at = self.calm_at.max(self.next_pull + window(env) / 2);
+        }
+        if env.timers.get(&Timer::SurgeDigest).is_some() {
+            self.schedule_round(env);
+        }
         self.schedule_pull(env);
     }
 
@@ -181,4 +273,12 @@ impl Surge {
             env.timers.set(Timer::SurgePull, due);
         }
     }
+}
+
+fn window(env: &Env) -> Duration {
+    env.config().probe_interval.saturating_mul(WINDOW_INTERVALS)
+}
+
+fn joins_min(members: usize) -> usize {
+    JOINS_MIN + members / MEMBERS_PER_JOIN
 }

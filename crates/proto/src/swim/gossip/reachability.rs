@@ -31,8 +31,11 @@ impl Gossip {
             return;
         }
 
-        let ack_wait =
-            self.round_trips.waits(self.env.config(), members, slot).with_load(self.env.load.margin()).ack;
+        let ack_wait = self
+            .round_trips
+            .waits(self.env.config(), members, slot)
+            .with_load(self.env.load.answer_time(self.env.config()))
+            .ack;
         let subject = Subject { slot, trigger, ack_wait };
         let pings = self.inquiries.begin(&mut self.env, cx, &self.view, subject);
         self.send_pings(cx, pings);

@@ -177,12 +177,12 @@ impl Gossip {
         }
     }
 
-    /// Accuses a member directly, at the end of its suspicion. A bad link may have caused the suspicion,
+    /// Accuses a member directly, at the end of its suspicion. A bad link or load may have caused the suspicion,
     /// and lost its refutation. Returns false if the suspicion ends now.
     pub(super) fn call_before_death(&mut self, cx: &mut Cx<'_>, slot: Slot) -> bool {
         let members = self.view.members();
         let may_answer = !self.verdicts.contains(slot) && !self.sites.is_lost(members, slot);
-        let is_overloaded = self.env.load.is_overloaded();
+        let is_overloaded = self.env.load.is_overloaded() || self.surge.is_running(self.env.now());
         if !(members.has_remote_sites() || is_overloaded) || !may_answer {
             return false;
         }

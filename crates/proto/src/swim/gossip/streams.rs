@@ -40,6 +40,7 @@ impl Gossip {
             StreamEvent::Data(bytes) => return self.receive_stream_data(cx, id, bytes),
             StreamEvent::Written => self.streams.handle_written(&mut self.env, id),
             StreamEvent::Ended => self.streams.handle_end(&mut self.env, id),
+            StreamEvent::Failed(_) if self.streams.has_unhandled_message(id) => None,
             StreamEvent::Failed(error) => self.streams.fail(&mut self.env, id, ExchangeError::Io(error)),
             StreamEvent::Refused(error) => {
                 refused_ping = self.streams.dialled_ping(id);
@@ -253,9 +254,10 @@ impl Gossip {
         }
 
         let Ended { request, result } = ended;
-        if request.purpose.is_push_pull() {
+        // A join address that is down says nothing about the load.
+        if request.purpose == Purpose::Sync || (request.purpose.is_push_pull() && result.is_ok()) {
             let duration = self.env.now().since(request.began);
-            self.surge.end_pull(&mut self.env, duration);
+            self.surge.end_pull(&mut self.env, self.view.members(), duration);
         }
 
         match (request.purpose, result) {

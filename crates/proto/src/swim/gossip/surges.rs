@@ -3,7 +3,7 @@
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Notification;
 use crate::swim::exchange::request::{Purpose, Request};
-use crate::swim::exchange::surge::ListDigest;
+use crate::swim::exchange::surge::{Audience, ListDigest};
 use crate::swim::gossip::Gossip;
 use crate::swim::identity::{Address, Peer};
 use crate::swim::load::Strain;
@@ -18,20 +18,19 @@ impl Gossip {
         Strain {
             margin: self.env.load.margin(),
             is_surge: self.surge.is_running(now),
+            is_growing: self.surge.is_growing(now),
             has_large_state: !self.jobs.is_empty(),
         }
     }
 
     fn compares_lists(&self, cx: &Cx<'_>) -> bool {
-        let config = self.env.config();
-        let is_enabled = !config.push_pull_interval.is_zero() && !config.gossip_interval.is_zero();
-        is_enabled && !self.view.has_left() && cx.delegate.reads_list_digests(self.view.local())
+        !self.view.has_left() && cx.delegate.reads_list_digests(self.view.local())
     }
 
-    /// Counts the joins in a state of this many members, so that a surge begins with the first of them.
+    /// Lets a surge begin before the first claim of a state with this many members.
     pub(super) fn expect_members(&mut self, cx: &Cx<'_>, members: usize) {
-        if self.view.members().known() <= 1 && self.compares_lists(cx) {
-            self.surge.record_joins(&self.env, members, members);
+        if self.compares_lists(cx) {
+            self.surge.expect_members(&self.env, self.view.members().known(), members);
         }
     }
 
@@ -67,9 +66,14 @@ impl Gossip {
         };
         let is_reader = |slot, member: &Member| fits(slot, member) && cx.delegate.reads_list_digests(member);
 
-        let Some(direction) = self.surge.begin_round(&mut self.env) else {
-            let chosen = members.random(me, &mut self.env.rng, 1, &is_reader).pop();
-            return self.send_all(cx, chosen.map(|slot| self.list_digest(members[slot].peer(), false)));
+        let Some(audience) = self.surge.begin_round(&mut self.env) else { return };
+        let Audience::Neighbour(direction) = audience else {
+            let seed =
+                if audience == Audience::Seed { self.surge.seed(self.env.now(), members) } else { None };
+            let seed = seed.filter(|seed| cx.delegate.reads_list_digests(seed));
+            let chosen =
+                seed.or_else(|| Some(&members[members.random(me, &mut self.env.rng, 1, &is_reader).pop()?]));
+            return self.send_all(cx, chosen.map(|member| self.list_digest(member.peer(), false)));
         };
 
         // The members up to the next reader get no digest from any node, so they get the state of this one.
@@ -105,8 +109,8 @@ impl Gossip {
 
     pub(super) fn pull_withheld_joins(&mut self) {
         if !self.view.has_left()
-            && let Some(source) = self.surge.begin_pull(&self.env, self.view.members())
-            && let Some(peer) = source.peer.or_else(|| self.push_pulls.choose_peer(&mut self.env, &self.view))
+            && let Some(random) = self.push_pulls.choose_peer(&mut self.env, &self.view)
+            && let Some(peer) = self.surge.begin_pull(&self.env, self.view.members(), random)
         {
             let now = self.env.now();
             self.streams.dial_push_pull(&mut self.env, peer, Purpose::Sync, now);
@@ -114,7 +118,10 @@ impl Gossip {
     }
 
     /// Names the peer of a push/pull to the layer above, which needs its own data about the new members.
-    pub(super) fn report_exchange(&self, cx: &mut Cx<'_>, request: &Request) {
+    pub(super) fn report_exchange(&mut self, cx: &mut Cx<'_>, request: &Request) {
+        if request.purpose != Purpose::Sync && !request.peer.addr.same_socket(&self.view.local().addr) {
+            self.surge.record_seed(self.env.now(), &request.peer.addr);
+        }
         if !self.surge.is_running(self.env.now()) {
             return;
         }

@@ -141,6 +141,14 @@ impl Members {
         self.count(State::Alive) + self.count(State::Suspect)
     }
 
+    /// A number that is equal on nodes that list the same members as present, with the same incarnations.
+    pub(crate) fn digest(&self) -> u64 {
+        let present = self.slots.iter().map(|(_, member)| member).filter(|member| !member.state.is_gone());
+        let hash =
+            |member: &Member| u64::from(ring_hash(member.name.as_bytes())) * u64::from(member.incarnation);
+        present.map(hash).fold(0, u64::wrapping_add)
+    }
+
     /// The number of members in this state.
     pub fn count(&self, state: State) -> usize {
         self.counts[state as usize]

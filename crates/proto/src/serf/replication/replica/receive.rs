@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 use super::{INFORMED_PEERS, Replica};
 use crate::serf::context::Context;
 use crate::serf::extension::{self, Header, Kind};
-use crate::serf::members::joins_in_surge;
 use crate::serf::members::table::Table;
 use crate::serf::replication::comparison::Answer;
 use crate::serf::replication::fetch::Wanted;
@@ -169,11 +168,10 @@ impl Replica {
             return;
         }
 
+        let is_withheld = self.is_withheld(cx, table, message.set, entry.key);
         let entry = entry.to_entry(table);
         match self.merge(cx, table, message, &entry) {
-            Merged::New if !is_withheld(cx, table, message.set, entry.key.as_bytes()) => {
-                self.spread_stored(cx, message.set, &entry.key, None);
-            }
+            Merged::New if !is_withheld => self.spread_stored(cx, message.set, &entry.key, None),
             Merged::UnknownOwner => self.want(cx, table, message, entry.key.as_bytes(), entry.stamp),
             _ => {}
         }
@@ -205,7 +203,7 @@ impl Replica {
     fn want(&mut self, cx: &Context, table: &Table, message: &Message<'_>, key: &[u8], stamp: u64) {
         let is_known = self.sets.rival(message.set, key).is_some_and(|stored| stored.stamp >= stamp);
         if is_known
-            || is_withheld(cx, table, message.set, key)
+            || self.is_withheld(cx, table, message.set, key)
             || key.len() + message.header.from.len() > cx.queues.room()
         {
             return;
@@ -248,7 +246,7 @@ impl Replica {
 
         if is_source && digests.follows_push_pull && ![0, own.member_states].contains(&digests.member_states)
         {
-            self.pull_new_states(cx, peer.clone());
+            self.pull_new_states(cx, table, peer.clone());
         }
 
         let has_records = cx.verifier.is_some();
@@ -526,8 +524,9 @@ impl Replica {
         }
 
         if !is_fetched {
-            if has_news && !self.catch_up.is_caught_up(set) {
-                self.catch_up.record_progress();
+            // A member can renew its own state for ever.
+            if has_news && set == Set::Values {
+                self.catch_up.record_progress(set);
             }
             let completed =
                 self.repairs[set as usize].receive_page(cx, self.sets.store(set).index(), next, has_news);
@@ -580,9 +579,4 @@ impl Replica {
             repairs.request_failed(cx, id);
         }
     }
-}
-
-/// Whether only repairs spread the entry of this key, because its owner joins in a surge.
-fn is_withheld(cx: &Context, table: &Table, set: Set, key: &[u8]) -> bool {
-    owner_of(set, key).is_some_and(|(owner, _)| joins_in_surge(cx, table, owner))
 }

@@ -3,13 +3,21 @@
 use super::{Replica, check_mark};
 use crate::serf::context::Context;
 use crate::serf::extension::{self, Kind};
+use crate::serf::members::joins_in_surge;
 use crate::serf::members::table::Table;
 use crate::serf::replication::messages::{Digests, WireEntry, encode, encode_for_path};
+use crate::serf::replication::parts::owner_of;
 use crate::serf::replication::repair::Source;
 use crate::serf::replication::sets::Set;
 use crate::swim::{Name, Peer};
 
 impl Replica {
+    /// Whether only repairs spread the entry of this key: it is the first one of a member that joins in a surge.
+    pub(super) fn is_withheld(&self, cx: &Context, table: &Table, set: Set, key: &[u8]) -> bool {
+        owner_of(set, key).is_some_and(|(owner, _)| joins_in_surge(cx, table, owner))
+            && self.sets.store(set).get(key).is_none()
+    }
+
     /// Handles the end of a push/pull that this node has started.
     pub(crate) fn exchanged_in_surge(&mut self, cx: &mut Context, table: &Table, name: &Name, is_join: bool) {
         let Some(peer) = extension::reader(cx, table, name.as_bytes()) else { return };
@@ -30,11 +38,12 @@ impl Replica {
     }
 
     /// Begins a repair of the member states without its pause, if members have joined since the last one.
-    pub(super) fn pull_new_states(&mut self, cx: &mut Context, peer: Peer) {
+    pub(super) fn pull_new_states(&mut self, cx: &mut Context, table: &Table, peer: Peer) {
+        let index = self.sets.store(Set::MemberStates).index();
         let repairs = &mut self.repairs[Set::MemberStates as usize];
-        if !repairs.is_running() && repairs.has_new_members(cx) {
+        if !repairs.is_running() && repairs.has_new_members(cx) && index.len() < table.present() {
             let source = Source { peer, is_behind: true, size: None, new_floor: 0 };
-            repairs.begin_without_sums(cx, self.sets.store(Set::MemberStates).index(), source);
+            repairs.begin_without_sums(cx, index, source);
         }
     }
 }

@@ -1,0 +1,103 @@
+//! Many nodes that join at once, and full states that are handled in steps.
+
+use std::time::Duration;
+
+use serfdom_proto::serf::state::Write;
+use serfdom_proto::serf::{Command, Config, Node, Readiness, Status};
+use serfdom_sim::{Link, NodeIndex, Sim};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MS: Duration = Duration::from_millis(1);
+const NODES: usize = 80;
+
+/// Starts all nodes within half a second. Each has a state, and joins an earlier one.
+fn surge(mut sim: Sim, seed_of: fn(NodeIndex) -> NodeIndex, change: fn(NodeIndex, &mut Config)) -> Sim {
+    for at in 0..NODES {
+        let mut config = Config { awaits_join: true, ..Sim::lan(at) };
+        change(at, &mut config);
+        sim.add(config).unwrap();
+
+        let write = Write::member_state([("service".to_owned(), Some(b"web".to_vec()))]);
+        sim.command(at, |id| Command::Write { id, write });
+        if at > 0 {
+            sim.join(at, seed_of(at));
+        }
+        sim.run(5 * MS);
+    }
+    sim
+}
+
+fn lists_all(sim: &Sim) -> bool {
+    (0..sim.node_count()).all(|at| (0..sim.node_count()).all(|of| sim.status(at, of) == Status::Alive))
+}
+
+fn agrees(sim: &Sim) -> bool {
+    let digests = sim.nodes().next().map(Node::state_digests);
+    let is_ready = |node: &Node| node.readiness(sim.now()) == Readiness::HasState;
+    lists_all(sim) && sim.nodes().all(|node| Some(node.state_digests()) == digests && is_ready(node))
+}
+
+#[test]
+fn nodes_agree_with_one_seed_and_with_many() {
+    for seed_of in [|_| 0, |at| at / 2, |at| at - 1] {
+        let mut sim = surge(Sim::new(1), seed_of, |_, _| {});
+        assert!(sim.until(12 * SECOND, 500 * MS, agrees), "node 9 joins {}", seed_of(9));
+    }
+}
+
+#[test]
+fn nodes_agree_before_a_periodic_push_pull_although_packets_are_lost() {
+    let mut sim = Sim::new(2);
+    sim.network.link = Link::lossy(0.05);
+    assert!(surge(sim, |_| 0, |_, _| {}).until(40 * SECOND, SECOND, agrees));
+}
+
+#[test]
+fn nodes_of_other_programs_or_without_periodic_push_pulls_miss_no_join() {
+    let changes: [fn(NodeIndex, &mut Config); 3] = [
+        |at, config| config.protocol_version = if at % 20 == 1 { 2 } else { 5 },
+        |at, config| config.protocol_version = if at % 2 == 0 { 2 } else { 5 },
+        |_, config| config.gossip.push_pull_interval = Duration::ZERO,
+    ];
+    for (case, change) in changes.into_iter().enumerate() {
+        assert!(surge(Sim::new(3), |_| 0, change).until(12 * SECOND, 500 * MS, lists_all), "{case}");
+    }
+}
+
+#[test]
+fn only_probes_remain_after_a_surge_and_the_next_join_is_gossiped() {
+    let mut sim = surge(Sim::new(4), |_| 0, |_, _| {});
+    sim.run(20 * SECOND);
+
+    let before = sim.traffic.datagrams;
+    sim.run(5 * SECOND);
+    assert!((sim.traffic.datagrams - before).abs_diff(5 * 2 * NODES as u64) <= 2);
+
+    let late = sim.add(Sim::lan(NODES)).unwrap();
+    sim.join(late, 0);
+    assert!(sim.until(30 * MS, 10 * MS, lists_all));
+}
+
+#[test]
+fn large_state_is_merged_in_steps() {
+    const MEMBERS: usize = 500;
+
+    for is_compressed in [true, false] {
+        let mut config = Sim::lan(0);
+        config.gossip.compression = is_compressed;
+        config.tags.insert("text".into(), "x".repeat(450));
+        let mut sim = Sim::converged(5, MEMBERS, &config, Link::lan()).unwrap();
+        let at = sim.add(Sim::lan(MEMBERS)).unwrap();
+        sim.join(at, 0);
+
+        let mut counts = Vec::new();
+        for _ in 0..150 {
+            sim.run(MS);
+            counts.push(sim.node(at).unwrap().member_count());
+        }
+
+        assert!(counts.windows(2).all(|pair| pair[1] - pair[0] <= 200), "{counts:?}");
+        let node = sim.node(at).unwrap();
+        assert_eq!((node.member_count(), node.gossip().stats().push_pulls), (MEMBERS + 1, 1));
+    }
+}
