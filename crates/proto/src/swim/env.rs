@@ -82,6 +82,10 @@ impl Env {
         }
     }
 
+    pub(crate) fn review_load(&mut self, is_surge: bool) {
+        self.load.review(&self.config, self.now, is_surge);
+    }
+
     /// The time that selects the target of a probe. It follows the clock of the cluster that is furthest ahead. Each
     /// member is probed in each interval only if all nodes agree on it.
     pub(crate) fn probe_time(&self) -> Instant {
@@ -128,7 +132,9 @@ impl Env {
         let mut now = self.now;
         if timer == Timer::ProbeTick {
             now = self.probe_time();
-            phase = (step * PROBE_WINDOW.start + phase * (PROBE_WINDOW.end - PROBE_WINDOW.start)) / 100;
+            // Nodes that share a processor would delay each other's acks.
+            let window = if self.load.is_strained() { 0..100 } else { PROBE_WINDOW };
+            phase = (step * window.start + phase * (window.end - window.start)) / 100;
         }
 
         let elapsed = (u128::from(now.as_nanos()) + step - phase) % step;

@@ -255,10 +255,7 @@ impl Gossip {
                 self.ping_indirectly(cx, RelayChoice::Random);
                 self.inquire_into_probe_target(cx);
             }
-            Timer::ProbeDeadline => {
-                let end = self.prober.end_at_deadline(&mut self.env, cx, self.view.members());
-                self.finish_probe(cx, end);
-            }
+            Timer::ProbeDeadline => self.end_probe_at_deadline(cx),
             Timer::Relay(seq) => {
                 let nack = self.responder.time_out_relay(self.view.members(), seq);
                 self.send_all(cx, nack);
@@ -314,7 +311,7 @@ impl Gossip {
         }
 
         let members = self.view.members();
-        self.env.load.set_busy_peers(self.surge.is_growing(self.env.now()));
+        self.env.review_load(self.surge.is_running(self.env.now()));
         // Between sites, bytes are scarcer than processor time.
         let is_busy = self.env.load.is_overloaded() || self.surge.is_running(self.env.now());
         self.link.suspend_compression(is_busy && !members.has_remote_sites());

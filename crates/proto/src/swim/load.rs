@@ -7,6 +7,7 @@ use core::mem;
 use core::time::Duration;
 
 use crate::swim::config::Config;
+use crate::swim::time::Instant;
 
 /// The most members of a small cluster. Gossip costs so little there that a node sheds none of it.
 pub(crate) const SMALL_CLUSTER: usize = 32;
@@ -18,14 +19,20 @@ const MARGIN_FACTOR: u32 = 8;
 const MARGIN_INTERVALS: u32 = 2;
 /// Each delay moves the mean by this fraction of its difference.
 const MEAN_WEIGHT: u32 = 4;
+/// For this many probe intervals after an overload, peers are taken to be busy too.
+const RECOVERY_INTERVALS: u32 = 10;
+/// Most probe intervals in a row in which silence is put down to load. A stalled member must fail at last.
+const EXCUSED_INTERVALS: u32 = 300;
 
 /// How late this node has handled its last deadlines.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
     last_delay: Duration,
     mean_delay: Duration,
-    /// Whether many members are starting. They are busy then, even if this node is not.
-    has_busy_peers: bool,
+    /// When the last overload no longer counts.
+    recovered_at: Instant,
+    /// Since when peers are probably busy: this node has been overloaded, or many members are starting.
+    strained_since: Option<Instant>,
 }
 
 /// What the layer above needs to shed work.
@@ -55,13 +62,33 @@ impl Load {
         self.mean_delay = self.mean_delay - self.mean_delay / MEAN_WEIGHT + delay / MEAN_WEIGHT;
     }
 
-    pub(crate) fn set_busy_peers(&mut self, are_busy: bool) {
-        self.has_busy_peers = are_busy;
+    /// Decides whether peers are probably busy.
+    pub(crate) fn review(&mut self, config: &Config, now: Instant, is_surge: bool) {
+        if self.is_overloaded() {
+            self.recovered_at = now + config.probe_interval.saturating_mul(RECOVERY_INTERVALS);
+        }
+
+        if is_surge || now < self.recovered_at {
+            self.strained_since.get_or_insert(now);
+        } else {
+            self.strained_since = None;
+        }
+    }
+
+    pub(crate) fn is_strained(&self) -> bool {
+        self.strained_since.is_some()
+    }
+
+    /// Whether a missing ack alone is no reason for a suspicion. Each suspicion and its refutation cost all members
+    /// two dozen datagrams.
+    pub(crate) fn excuses_silence(&self, config: &Config, now: Instant) -> bool {
+        let longest = config.probe_interval.saturating_mul(EXCUSED_INTERVALS);
+        self.strained_since.is_some_and(|since| now.since(since) < longest)
     }
 
     /// The time before which no answer of a peer is expected. Zero without load.
     pub(crate) fn answer_time(&self, config: &Config) -> Duration {
-        if self.has_busy_peers { self.margin().max(config.probe_timeout) } else { self.margin() }
+        if self.is_strained() { self.margin().max(config.probe_timeout) } else { self.margin() }
     }
 
     /// How often a message about a member is sent, in place of the `usual` number.
@@ -107,6 +134,20 @@ mod tests {
         assert_eq!(margin_after(100, &[1, 60_000, 1, 60_000]), Duration::ZERO);
         assert_eq!(margin_after(SMALL_CLUSTER, &[100; 20]), Duration::ZERO);
         assert!(margin_after(100, &[100; 20]) > Duration::from_millis(700));
+    }
+
+    #[test]
+    fn silence_is_excused_for_at_most_five_minutes() {
+        let (env, mut load) = (env(), Load::default());
+        let mut is_excused = |seconds, is_surge| {
+            let now = Instant::ZERO + Duration::from_secs(seconds);
+            load.review(env.config(), now, is_surge);
+            load.excuses_silence(env.config(), now)
+        };
+
+        assert!(!is_excused(0, false));
+        assert!(is_excused(1, true) && is_excused(300, true));
+        assert!(!is_excused(301, true));
     }
 
     #[test]

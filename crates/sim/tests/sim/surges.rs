@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serfdom_proto::serf::state::Write;
 use serfdom_proto::serf::{Command, Config, Node, Readiness, Status};
-use serfdom_sim::{Link, NodeIndex, Sim};
+use serfdom_sim::{Link, NodeIndex, Sim, Stall};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
@@ -76,6 +76,20 @@ fn only_probes_remain_after_a_surge_and_the_next_join_is_gossiped() {
     let late = sim.add(Sim::lan(NODES)).unwrap();
     sim.join(late, 0);
     assert!(sim.until(30 * MS, 10 * MS, lists_all));
+}
+
+#[test]
+fn slow_member_is_not_suspected_in_a_surge_but_dead_ones_fail() {
+    let mut sim = surge(Sim::new(6), |_| 0, |_, _| {});
+    sim.stall_for(0, Stall::Frozen, 4 * SECOND);
+    sim.run(4 * SECOND);
+    assert!(sim.nodes().all(|node| node.gossip().stats().suspect == 0));
+
+    sim.kill(1);
+    sim.power_off(2);
+    sim.stall(3, Stall::Frozen);
+    let have_failed = |sim: &Sim| (4..NODES).all(|at| (1..4).all(|of| sim.status(at, of) == Status::Failed));
+    assert!(sim.until(120 * SECOND, SECOND, have_failed));
 }
 
 #[test]

@@ -99,6 +99,7 @@ struct Probe {
     stream_answered: bool,
     /// Whether the host of the target has accepted or refused a connection.
     has_host_answered: bool,
+    is_refused: bool,
     /// An ack for the target came from a peer whose certificate does not carry the target's name.
     has_relayed_ack: bool,
     /// Another node has the address now, and would log each ping.
@@ -285,6 +286,7 @@ impl Prober {
             stream: None,
             stream_answered: false,
             has_host_answered: false,
+            is_refused: false,
             has_relayed_ack: false,
             has_found_other_node: false,
         });
@@ -347,7 +349,8 @@ impl Prober {
         {
             probe.stream = None;
             probe.stream_answered |= result.is_ok();
-            probe.has_host_answered |= matches!(result, Err(ExchangeError::ConnectionRefused(_)));
+            probe.is_refused |= matches!(result, Err(ExchangeError::ConnectionRefused(_)));
+            probe.has_host_answered |= probe.is_refused;
             probe.has_found_other_node |= *result == Err(ExchangeError::Closed);
         }
     }
@@ -428,6 +431,14 @@ impl Prober {
             end.round_trip = Some(rtt);
         }
         end
+    }
+
+    /// Ends the probe without a result, unless its stream has had one.
+    pub(crate) fn excuse_silence(&mut self, env: &mut Env) -> Option<ProbeEnd> {
+        let probe =
+            self.probe.take_if(|it| !(it.stream_answered || it.is_refused || it.has_found_other_node))?;
+        env.stats.failed_probes += 1;
+        Some(self.finish(env, &probe, 0))
     }
 
     /// Ends the probe without an ack. The target is unreachable, unless it answered the stream ping.

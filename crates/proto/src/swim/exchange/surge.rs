@@ -34,6 +34,7 @@ use crate::wire::value::messages;
 /// a larger cluster.
 const JOINS_MIN: usize = 16;
 const MEMBERS_PER_JOIN: usize = 64;
+const OVERLOADED_JOINS_MIN: usize = 2;
 /// In this many probe intervals, the joins that begin a surge are forgotten.
 const WINDOW_INTERVALS: u32 = 5;
 /// The recipients of the digests after a withheld join. Random ones alone miss a few members.
@@ -46,7 +47,9 @@ const ROUNDS: [Audience; 6] = [
     Audience::Seed,
 ];
 /// The pause after a push/pull is this many times its duration, so busy peers and slow links get fewer.
-const PAUSE_FACTOR: u32 = 16;
+const PAUSE_FACTOR: u32 = 12;
+/// The longest pause is random, between one stream timeout and this many.
+const PAUSE_TIMEOUTS_MAX: u32 = 3;
 /// The shortest pause is the probe timeout. It doubles this often while the seed has ever more members.
 const DOUBLINGS_MAX: u32 = 3;
 /// Most push/pulls that one digest causes.
@@ -140,7 +143,7 @@ impl Source {
 
 impl Surge {
     pub(crate) fn is_running(&self, now: Instant) -> bool {
-        self.has_begun && now < self.calm_at
+        self.has_begun && (now < self.calm_at || self.source.is_some())
     }
 
     /// Whether further members are expected: no peers have confirmed the list since the last withheld join.
@@ -151,7 +154,8 @@ impl Surge {
     /// Counts joins, after which the cluster has this many members.
     pub(crate) fn record_joins(&mut self, env: &Env, joins: usize, members: usize) {
         let full = env.now() + window(env);
-        let share = (window(env) / joins_min(members) as u32).saturating_mul(joins as u32);
+        let joins_min = if env.load.is_overloaded() { OVERLOADED_JOINS_MIN } else { joins_min(members) };
+        let share = (window(env) / joins_min as u32).saturating_mul(joins as u32);
 
         let was_running = self.is_running(env.now());
         self.calm_at = full.min(self.calm_at.max(env.now()) + share).max(self.calm_at);
@@ -210,6 +214,7 @@ impl Surge {
         peer: Option<Peer>,
         list: ListDigest<'_>,
     ) {
+        self.has_begun = self.is_running(env.now());
         self.expect_members(env, members.present(), usize::try_from(list.members).unwrap_or(usize::MAX));
 
         let source = Source { peer, members: list.members, digest: list.digest, attempts: 0 };
@@ -220,8 +225,9 @@ impl Surge {
         }
     }
 
-    /// Returns the peer of the push/pull that is due, unless the members have arrived meanwhile.
-    pub(crate) fn begin_pull(&mut self, env: &Env, members: &Members, random: Peer) -> Option<Peer> {
+    /// Returns the peer of the push/pull that is due, unless the members have arrived meanwhile. Without a `random`
+    /// member, this node has no cluster.
+    pub(crate) fn begin_pull(&mut self, env: &Env, members: &Members, random: Option<Peer>) -> Option<Peer> {
         let mut source =
             self.source.take().filter(|it| it.attempts < ATTEMPTS_MAX && it.has_news(members))?;
         if let Some(seed) = &mut self.seed {
@@ -229,17 +235,18 @@ impl Surge {
         }
 
         let seed = self.seed(env.now(), members).map(|member| member.peer());
-        let peer = seed.or_else(|| source.peer.take()).unwrap_or(random);
+        let peer = random.map(|random| seed.or_else(|| source.peer.take()).unwrap_or(random))?;
         source.attempts += 1;
         self.source = Some(source);
 
-        self.next_pull = env.now() + env.config().stream_timeout;
+        self.next_pull = env.now() + env.config().stream_timeout.saturating_mul(PAUSE_TIMEOUTS_MAX);
         Some(peer)
     }
 
     /// Records the end of a push/pull that this node has started, with any result.
     pub(crate) fn end_pull(&mut self, env: &mut Env, members: &Members, duration: Duration) {
         let now = env.now();
+        let was_running = self.is_running(now);
         self.source.take_if(|source| !source.has_news(members));
 
         let mut doublings = 0;
@@ -254,12 +261,18 @@ impl Surge {
         let config = env.config();
         let shortest = Backoff::doubling(config.probe_timeout, DOUBLINGS_MAX).after(doublings);
         let pause = duration.saturating_mul(PAUSE_FACTOR).max(env.load.margin()).max(shortest);
-        let pause = pause.min(config.stream_timeout);
+        let timeout = config.stream_timeout;
+        let spread = if was_running {
+            env.rng.duration(timeout.saturating_mul(PAUSE_TIMEOUTS_MAX - 1))
+        } else {
+            Duration::ZERO
+        };
+        let pause = pause.min(timeout.saturating_add(spread));
         self.next_pull = now + pause;
 
-        // This node learns of few joins during the pause. That is no calm, if it has just learned of many.
-        if self.is_running(now + window(env) / 2) {
-            self.calm_at = self.calm_at.max(self.next_pull + window(env) / 2);
+        // This node learns of few joins during the pause. That is no calm, if it has just learned of many, or its peer is slow.
+        if was_running && (now + window(env) / 2 < self.calm_at || pause > window(env)) {
+            self.calm_at = self.calm_at.max(self.next_pull + pause.max(window(env) / 2));
         }
         if env.timers.get(&Timer::SurgeDigest).is_some() {
             self.schedule_round(env);

@@ -86,7 +86,23 @@ impl Gossip {
         self.send_all(cx, requests);
     }
 
-    pub(super) fn finish_probe(&mut self, cx: &mut Cx<'_>, end: ProbeEnd) {
+    /// Under load, only the verdict of the observers makes a silent member suspect.
+    pub(super) fn end_probe_at_deadline(&mut self, cx: &mut Cx<'_>) {
+        let config = self.env.config();
+        let is_undecided =
+            |slot| !self.verdicts.contains(slot) && !self.sites.is_lost(self.view.members(), slot);
+        let is_excused = self.env.load.excuses_silence(config, self.env.now())
+            && self.detects_unreachable(cx)
+            && !config.disable_stream_pings
+            && self.prober.target().is_some_and(is_undecided);
+
+        let excused = if is_excused { self.prober.excuse_silence(&mut self.env) } else { None };
+        let end =
+            excused.unwrap_or_else(|| self.prober.end_at_deadline(&mut self.env, cx, self.view.members()));
+        self.finish_probe(cx, end);
+    }
+
+    fn finish_probe(&mut self, cx: &mut Cx<'_>, end: ProbeEnd) {
         // The next probe may have the same target, so the suspicion must begin first.
         if let Some(unreachable) = end.unreachable {
             if end.is_host_silent {

@@ -182,14 +182,14 @@ impl Gossip {
     pub(super) fn call_before_death(&mut self, cx: &mut Cx<'_>, slot: Slot) -> bool {
         let members = self.view.members();
         let may_answer = !self.verdicts.contains(slot) && !self.sites.is_lost(members, slot);
-        let is_overloaded = self.env.load.is_overloaded() || self.surge.is_running(self.env.now());
-        if !(members.has_remote_sites() || is_overloaded) || !may_answer {
+        let is_strained = self.env.load.is_strained();
+        if !(members.has_remote_sites() || is_strained) || !may_answer {
             return false;
         }
 
         let config = self.env.config();
         let travel = self.round_trips.waits(config, members, slot).with_load(self.env.load.margin()).travel;
-        let (calls, pause) = if is_overloaded {
+        let (calls, pause) = if is_strained {
             (LAST_CALLS_UNDER_LOAD, config.probe_interval)
         } else {
             (LAST_CALLS, config.gossip_interval)

@@ -108,10 +108,9 @@ impl Gossip {
     }
 
     pub(super) fn pull_withheld_joins(&mut self) {
-        if !self.view.has_left()
-            && let Some(random) = self.push_pulls.choose_peer(&mut self.env, &self.view)
-            && let Some(peer) = self.surge.begin_pull(&self.env, self.view.members(), random)
-        {
+        let random =
+            if self.view.has_left() { None } else { self.push_pulls.choose_peer(&mut self.env, &self.view) };
+        if let Some(peer) = self.surge.begin_pull(&self.env, self.view.members(), random) {
             let now = self.env.now();
             self.streams.dial_push_pull(&mut self.env, peer, Purpose::Sync, now);
         }
