@@ -10,6 +10,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::mem;
 use core::time::Duration;
 
 use crate::serf::context::Context;
@@ -25,8 +26,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(25);
 const DOUBLINGS_MAX: u32 = 5;
 /// In a large cluster, one further node asks many peers after this many rounds.
 const ROUNDS_PER_QUESTIONER: usize = 8;
-/// Its first round has a further question for this many members.
-const MEMBERS_PER_QUESTION: usize = 256;
+/// The peers that such a node asks in each round.
+const QUESTIONS_MAX: usize = 96;
+/// The rounds in which a node finds a peer that has caught up, if its cluster is running.
+const FIRST_ROUNDS: u32 = 2;
 /// After this many stream timeouts without progress, the live peers that are left count as silent.
 const STALLED_TIMEOUTS: u32 = 6;
 
@@ -175,15 +178,7 @@ impl CatchUp {
         }
 
         self.size = count_cluster(table, kinship, unlisted);
-        let pauses = Backoff::doubling(PAUSE_MIN, DOUBLINGS_MAX);
-        let (peers_max, pause) = if self.asks_many(cx, table) {
-            let first = 1 + table.present() / MEMBERS_PER_QUESTION;
-            (first << self.rounds.min(DOUBLINGS_MAX), pauses.after(self.rounds))
-        } else if self.rounds < 2 {
-            (1, pauses.after(2))
-        } else {
-            (1, pauses.after(DOUBLINGS_MAX) * if cx.strain.is_growing { 4 } else { 1 })
-        };
+        let (peers_max, pause) = self.pace(cx, table);
         self.next_round = Some(cx.now() + pause);
         self.end_stalled_waits(cx, table, kinship, unlisted);
         if is_repairing {
@@ -227,12 +222,29 @@ impl CatchUp {
         peers
     }
 
-    /// Whether this node asks many peers in each round. Further nodes do as time passes, since the first may be stuck.
-    fn asks_many(&self, cx: &Context, table: &Table) -> bool {
+    /// The number of peers of this round, and the pause after it.
+    fn pace(&self, cx: &Context, table: &Table) -> (usize, Duration) {
+        let pauses = Backoff::doubling(PAUSE_MIN, DOUBLINGS_MAX);
+        if table.present() <= SMALL_CLUSTER || self.rounds < FIRST_ROUNDS {
+            return (1 << self.rounds.min(DOUBLINGS_MAX), pauses.after(self.rounds));
+        }
+
+        // Further nodes ask many as time passes, since the first may be stuck.
         let mut earlier =
             table.iter().filter(|record| extension::is_reader(record) && record.name() < cx.name());
-        let mut is_questioner = || earlier.nth(self.rounds as usize / ROUNDS_PER_QUESTIONER).is_none();
-        self.is_accepted || table.present() <= SMALL_CLUSTER || (!cx.strain.is_growing && is_questioner())
+        let asks_many =
+            self.is_accepted || earlier.nth(self.rounds as usize / ROUNDS_PER_QUESTIONER).is_none();
+        let longest = pauses.after(DOUBLINGS_MAX);
+        match (asks_many, cx.strain.is_growing) {
+            (true, false) => (QUESTIONS_MAX, longest / 2),
+            (true, true) | (false, false) => (1, longest),
+            (false, true) => (1, longest * 4),
+        }
+    }
+
+    /// Returns true once after this node has caught up late. Its peers probably still wait then.
+    pub(super) fn take_news(&mut self) -> bool {
+        self.behind() == 0 && mem::take(&mut self.rounds) > FIRST_ROUNDS
     }
 
     /// A live peer can withhold its entries for ever. An operator ends that wait. With roles a majority does too, or

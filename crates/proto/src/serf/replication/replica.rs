@@ -41,7 +41,7 @@ use crate::serf::state::error::StateError;
 use crate::serf::state::member_state::MemberState;
 use crate::serf::state::write::Operation;
 use crate::serf::state::{Lineage, Stored, Write};
-use crate::swim::{Address, CommandId, Identity, Instant, Name, Peer};
+use crate::swim::{Address, CommandId, Identity, Instant, Name, Peer, SMALL_CLUSTER};
 
 /// Most writes that wait for the disk or for their copies.
 const PENDING_WRITES_MAX: usize = 16_384;
@@ -514,6 +514,9 @@ impl Replica {
             self.catch_up(cx, table, cluster, unlisted);
         }
         self.kinship.set_caught_up(cx, self.catch_up.is_caught_up(Set::Values));
+        if self.catch_up.take_news() && table.present() > SMALL_CLUSTER {
+            self.inform_peers(cx, table, INFORMED_PEERS);
+        }
         self.drop_invalid_values(cx);
         if self.clocks.take_survey() {
             for record in extension::readers(cx, table).take(SURVEYED) {

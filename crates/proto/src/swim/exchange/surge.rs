@@ -51,7 +51,7 @@ const PAUSE_FACTOR: u32 = 12;
 /// The longest pause is random, between one stream timeout and this many.
 const PAUSE_TIMEOUTS_MAX: u32 = 3;
 /// The shortest pause is the probe timeout. It doubles this often while the seed has ever more members.
-const DOUBLINGS_MAX: u32 = 3;
+const DOUBLINGS_MAX: u32 = 2;
 /// Most push/pulls that one digest causes.
 const ATTEMPTS_MAX: u32 = 3;
 /// How long after its join a node pulls from its seed, and up to how many members. More would overload the seed.
