@@ -581,6 +581,10 @@ impl Rig {
     pub(crate) fn request(&mut self, plain: &[u8]) -> Option<Reply> {
         let id = self.accept();
         self.stream(id, StreamEvent::Data(plain));
+        // A large state takes several steps.
+        if self.written(id).is_none() && !self.is_closed(id) {
+            self.pass(Duration::from_millis(100));
+        }
         let written = self.written(id);
         if written.is_some() {
             self.stream(id, StreamEvent::Written);
