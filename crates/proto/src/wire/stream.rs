@@ -42,6 +42,9 @@ pub(crate) enum Progress {
     Complete,
 }
 
+/// The running decompression of a [`StreamReader`]. Its caller keeps it, because a decoder is not `Sync`.
+pub(crate) type Inflating = Option<Box<Inflation>>;
+
 /// Why a stream was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
@@ -137,7 +140,6 @@ pub struct StreamReader {
     has_label_header: bool,
     layer: Layer,
     stage: Stage,
-    inflation: Option<Box<Inflation>>,
 }
 
 /// What the buffer contains. Only received bytes can still be incomplete.
@@ -186,9 +188,10 @@ impl StreamReader {
         rules: &Inbound<'_>,
         compressor: &mut Compressor,
     ) -> Result<Option<StreamMessage<'_>>, StreamError> {
-        let mut progress = self.step(bytes, rules, compressor)?;
+        let inflating = &mut None;
+        let mut progress = self.step(bytes, rules, compressor, inflating)?;
         while progress == Progress::NeedsStep {
-            progress = self.step(&[], rules, compressor)?;
+            progress = self.step(&[], rules, compressor, inflating)?;
         }
         Ok(self.message())
     }
@@ -199,11 +202,13 @@ impl StreamReader {
         bytes: &[u8],
         rules: &Inbound<'_>,
         compressor: &mut Compressor,
+        inflating: &mut Inflating,
     ) -> Result<Progress, StreamError> {
         self.bytes.extend_from_slice(bytes);
         self.received += bytes.len();
-        if let Some(inflation) = &mut self.inflation {
+        if let Some(inflation) = inflating {
             if let Some(inflated) = inflation.step(MESSAGE_MAX).map_err(with_reply)? {
+                *inflating = None;
                 self.set_inflated(inflated).map_err(with_reply)?;
             }
             return Ok(Progress::NeedsStep);
@@ -213,7 +218,9 @@ impl StreamReader {
             let is_done = match self.stage {
                 Stage::Outer => self.outer(rules)?,
                 Stage::Inner(at) => self.inner(at).map_err(without_reply)?,
-                Stage::Compressed(at, scan) => self.inflate(at, scan, compressor).map_err(with_reply)?,
+                Stage::Compressed(at, scan) => {
+                    self.inflate(at, scan, compressor, inflating).map_err(with_reply)?
+                }
                 Stage::Body(body) => self.scan(body).map_err(without_reply)?,
                 Stage::Scanned(body) => {
                     body.validate(&self.bytes).map_err(without_reply)?;
@@ -225,7 +232,7 @@ impl StreamReader {
             }
 
             let is_state = matches!(self.stage, Stage::Scanned(body) if body.kind == Kind::PushPull);
-            if self.inflation.is_some() || (is_state && self.bytes.len() > LARGE_BYTES) {
+            if inflating.is_some() || (is_state && self.bytes.len() > LARGE_BYTES) {
                 return Ok(Progress::NeedsStep);
             }
         }
@@ -302,7 +309,13 @@ impl StreamReader {
         Ok(true)
     }
 
-    fn inflate(&mut self, start: usize, mut scan: Scan, codec: &mut Compressor) -> Result<bool, Malformed> {
+    fn inflate(
+        &mut self,
+        start: usize,
+        mut scan: Scan,
+        codec: &mut Compressor,
+        inflating: &mut Inflating,
+    ) -> Result<bool, Malformed> {
         if self.layer == Layer::Received {
             // LZW emits up to 12 bits per byte. The constant covers the MessagePack map around the data.
             let complete = scan.advance(&self.bytes, start + MESSAGE_MAX + MESSAGE_MAX / 2 + 64)?;
@@ -317,7 +330,7 @@ impl StreamReader {
         match codec.decompress(body, max, &mut inflated) {
             Ok(_) => {}
             Err(Malformed::InflatedTooLarge(_)) if let Some(codes) = lzw_codes(body) => {
-                self.inflation = Some(Box::new(Inflation::new(codes.into_owned())));
+                *inflating = Some(Box::new(Inflation::new(codes.into_owned())));
                 self.bytes = Vec::new();
                 return Ok(true);
             }
@@ -330,7 +343,6 @@ impl StreamReader {
         if inflated.is_empty() {
             return Err(Malformed::InflatedEmpty);
         }
-        self.inflation = None;
         (self.bytes, self.layer, self.stage) = (inflated, Layer::Inflated, Stage::Inner(0));
         Ok(())
     }

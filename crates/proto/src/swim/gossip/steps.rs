@@ -11,7 +11,7 @@ use crate::swim::machine::StreamId;
 use crate::swim::origin::Origin;
 use crate::swim::timer::Timer;
 use crate::wire::compress::Deflation;
-use crate::wire::stream::StreamReader;
+use crate::wire::stream::{Inflating, StreamReader};
 
 /// The time from one step to the next. It exceeds a step, so that the driver gets to wait for its sockets.
 const STEP_INTERVAL: Duration = Duration::from_millis(5);
@@ -22,7 +22,7 @@ const JOBS_MAX: usize = 4;
 #[derive(Debug)]
 pub(super) enum Job {
     /// Decompresses and validates the message of a stream.
-    Read(StreamId, StreamReader),
+    Read(StreamId, StreamReader, Inflating),
     Merge(Box<Merge>),
     /// Compresses a message, and writes it to a stream.
     Write(StreamId, Direction, Deflation),
@@ -62,10 +62,10 @@ impl Gossip {
     /// Runs one step, and returns the work that is left.
     fn advance_job(&mut self, cx: &mut Cx<'_>, job: Job) -> Option<Job> {
         match job {
-            Job::Read(id, _) | Job::Write(id, ..) if !self.streams.is_open(id) => None,
-            Job::Read(id, reader) => {
+            Job::Read(id, ..) | Job::Write(id, ..) if !self.streams.is_open(id) => None,
+            Job::Read(id, reader, inflating) => {
                 cx.certificate = self.streams.certificate(id);
-                self.read_stream(cx, id, reader, &[])
+                self.read_stream(cx, id, reader, inflating, &[])
             }
             Job::Merge(merge) => self.advance_merge(cx, merge).map(Job::Merge),
             Job::Write(id, direction, mut deflation) => {

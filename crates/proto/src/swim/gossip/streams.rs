@@ -22,7 +22,7 @@ use crate::swim::machine::{StreamEvent, StreamId};
 use crate::swim::message::encode;
 use crate::wire::codecs::Codecs;
 use crate::wire::compress::Deflation;
-use crate::wire::stream::{Progress, StreamMessage, StreamReader};
+use crate::wire::stream::{Inflating, Progress, StreamMessage, StreamReader};
 use crate::wire::swim::{Ack, Kind, Ping};
 
 impl Gossip {
@@ -140,7 +140,7 @@ impl Gossip {
         // The limit may close this stream, too.
         self.enforce_stream_limit(StreamLimit::Bytes { receiver: id, more: bytes.len() });
         let Some(reader) = self.streams.take_reader(id) else { return };
-        let Some(job) = self.read_stream(cx, id, reader, bytes) else { return };
+        let Some(job) = self.read_stream(cx, id, reader, None, bytes) else { return };
 
         self.streams.end_reading(&mut self.env, id);
         // Only a large message needs a further step to be read.
@@ -156,11 +156,15 @@ impl Gossip {
         cx: &mut Cx<'_>,
         id: StreamId,
         mut reader: StreamReader,
+        mut inflating: Inflating,
         bytes: &[u8],
     ) -> Option<Job> {
-        match (self.link.read_stream(&mut self.env, &mut reader, bytes), self.streams.client(id)) {
+        match (
+            self.link.read_stream(&mut self.env, &mut reader, &mut inflating, bytes),
+            self.streams.client(id),
+        ) {
             (Ok(Progress::NeedsBytes), _) => self.streams.restore_reader(id, reader),
-            (Ok(Progress::NeedsStep), _) => return Some(Job::Read(id, reader)),
+            (Ok(Progress::NeedsStep), _) => return Some(Job::Read(id, reader, inflating)),
             (Ok(Progress::Complete), client) => {
                 let sender = match client {
                     Some(from) => self.serve(cx, id, from, reader.message()?),

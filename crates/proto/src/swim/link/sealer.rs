@@ -19,7 +19,7 @@ use crate::wire::compress::{Compression, Compressor};
 use crate::wire::encrypt::{self, Key};
 use crate::wire::packet::{MAX_PARTS, Opened, Outbound, Unpacker, open_packet, pack_compound, seal_packet};
 use crate::wire::stream::{
-    LARGE_BYTES, Progress, StreamError, StreamMessage, StreamReader, StreamSeal, seal_stream,
+    Inflating, LARGE_BYTES, Progress, StreamError, StreamMessage, StreamReader, StreamSeal, seal_stream,
 };
 
 /// Largest message that is sent on a stream, in bytes before encryption. Encrypted, it stays below the peers'
@@ -223,9 +223,10 @@ impl Link {
         &mut self,
         env: &mut Env,
         reader: &mut StreamReader,
+        inflating: &mut Inflating,
         bytes: &[u8],
     ) -> Result<Progress, StreamError> {
-        let result = reader.step(bytes, &self.keyring.inbound(env.config()), &mut self.compressor);
+        let result = reader.step(bytes, &self.keyring.inbound(env.config()), &mut self.compressor, inflating);
 
         match &result {
             Ok(Progress::Complete) if matches!(reader.message(), Some(StreamMessage::PushPull(_))) => {
