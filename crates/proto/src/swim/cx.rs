@@ -21,6 +21,8 @@ pub(crate) struct Cx<'a> {
     pub(super) connected_host: Option<Address>,
     /// The certificate of the peer that sent the current message, from transports with certificates.
     pub(super) certificate: Option<Arc<dyn PeerCertificate>>,
+    /// Whether the current datagram has had a digest of a member list.
+    pub(super) has_list_digest: bool,
     now: Instant,
     /// The events of a [`crate::swim::Membership`].
     events: Option<&'a mut VecDeque<Event>>,
@@ -32,7 +34,15 @@ impl<'a> Cx<'a> {
         delegate: &'a mut dyn Delegate,
         events: Option<&'a mut VecDeque<Event>>,
     ) -> Self {
-        Self { delegate, origin: Origin::UNKNOWN, connected_host: None, certificate: None, now, events }
+        Self {
+            delegate,
+            origin: Origin::UNKNOWN,
+            connected_host: None,
+            certificate: None,
+            has_list_digest: false,
+            now,
+            events,
+        }
     }
 
     pub(super) fn now(&self) -> Instant {

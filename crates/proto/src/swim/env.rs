@@ -10,7 +10,7 @@ use crate::swim::command::{CommandId, Event, Outcome};
 use crate::swim::config::Config;
 use crate::swim::load::Load;
 use crate::swim::log::{Notice, Severity, Topic, TopicLimiter};
-use crate::swim::machine::{Output, Reason};
+use crate::swim::machine::{Output, Reason, StreamId};
 use crate::swim::rng::Rng;
 use crate::swim::stats::Stats;
 use crate::swim::time::Instant;
@@ -144,6 +144,11 @@ impl Env {
 
     pub(crate) fn emit(&mut self, output: Output<Event>) {
         self.outputs.push_back(output);
+    }
+
+    /// Drops the queued actions on a stream whose number is no longer valid.
+    pub(crate) fn discard_actions(&mut self, stream: StreamId) {
+        self.outputs.retain(|output| !matches!(output, Output::Stream { id, .. } if *id == stream));
     }
 
     /// Reports the outcome of a command.

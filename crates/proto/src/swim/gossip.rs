@@ -290,6 +290,7 @@ impl Gossip {
                 let claims = self.recovery.introduce(cx, &self.view);
                 self.send_all(cx, claims);
             }
+            Timer::Stream(id) if self.streams.has_unhandled_message(id) => self.finish_jobs(cx),
             Timer::Stream(id) => {
                 if let Some(ended) = self.streams.time_out(&mut self.env, id) {
                     self.finish_request(cx, ended);

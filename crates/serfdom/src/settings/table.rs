@@ -379,7 +379,7 @@ pub static GROUPS: &[Group] = &[
         node("gossip.gossip_nodes", Size(1, 64, |c| &mut c.gossip.gossip_nodes),
             "members that receive each gossip round"),
         node("gossip.retransmit_mult", Factor(1, 1000, |c| &mut c.gossip.retransmit_mult),
-            "each message is sent this × ⌈log₁₀(members + 1)⌉ times"),
+            "each message is sent at most this × ⌈log₁₀(members + 1)⌉ times"),
         node("gossip.gossip_to_the_dead_time", ZeroOrTime(ms(1), WEEK, |c| &mut c.gossip.gossip_to_the_dead),
             "how long failed members still receive gossip"),
         node("gossip.push_pull_interval", ZeroOrTime(ms(100), WEEK, |c| &mut c.gossip.push_pull_interval),

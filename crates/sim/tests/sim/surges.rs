@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use serfdom_proto::serf::state::Write;
 use serfdom_proto::serf::{Command, Config, Node, Readiness, Status};
-use serfdom_sim::{Link, NodeIndex, Sim, Stall};
+use serfdom_proto::wire::packet::pack_compound;
+use serfdom_proto::wire::swim::Kind;
+use serfdom_sim::{Link, NodeIndex, RawMessage, Sim, Stall};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
@@ -114,4 +116,35 @@ fn large_state_is_merged_in_steps() {
         let node = sim.node(at).unwrap();
         assert_eq!((node.member_count(), node.gossip().stats().push_pulls), (MEMBERS + 1, 1));
     }
+}
+
+/// Delivers one datagram with this many copies of a digest in the name of node 1.
+fn forge_digests(sim: &mut Sim, to: NodeIndex, members: u8, copies: usize) {
+    let digest = [&[Kind::Nack as u8][..], b"\x82\xa4From\xa5n0001\xa7Members\xcc", &[members]].concat();
+    let mut bytes = Vec::new();
+    pack_compound(&vec![&digest[..]; copies], &mut bytes);
+    sim.inject(to, RawMessage { from: sim.addr(1), bytes, stream: false });
+}
+
+#[test]
+fn forged_digests_do_not_keep_a_stalled_member_from_failing() {
+    let mut sim = Sim::converged(7, 40, &Sim::lan(0), Link::lan()).unwrap();
+    sim.stall(1, Stall::Frozen);
+
+    for _ in 0..20 {
+        (0..40).for_each(|to| forge_digests(&mut sim, to, 200, 1));
+        sim.run(SECOND);
+    }
+
+    assert_eq!(sim.status(0, 1), Status::Failed);
+}
+
+#[test]
+fn datagram_with_many_digests_gets_one_reply() {
+    let mut sim = Sim::converged(8, 3, &Sim::lan(0), Link::lan()).unwrap();
+    let before = sim.traffic.datagrams;
+
+    forge_digests(&mut sim, 0, 1, 100);
+
+    assert_eq!(sim.traffic.datagrams - before, 1);
 }

@@ -62,6 +62,8 @@ pub(super) struct CatchUp {
     was_complete: bool,
     /// Whether an operator has given up the silent members and seeds.
     is_accepted: bool,
+    /// When an operator has accepted the current wait for values. Later progress does not prolong it.
+    accepted_at: Option<Instant>,
     /// The peers that have exchanged no values since an operator's acceptance. This node no longer waits for them.
     given_up: BTreeSet<Name>,
     /// For each set, the peers that had not caught up either, and whose entries this node has. Each has the size of
@@ -97,6 +99,7 @@ impl CatchUp {
         self.is_caught_up[Set::Values as usize] = false;
         self.consulted[Set::Values as usize].clear();
         self.given_up.clear();
+        self.accepted_at = None;
         self.was_complete = is_complete;
         self.rounds = 0;
         self.stalled_since = [None; 4];
@@ -105,6 +108,7 @@ impl CatchUp {
     /// Ends the wait for silent members and seeds. The live members are still asked.
     pub(super) fn accept(&mut self, now: Instant) {
         self.is_accepted = true;
+        self.accepted_at.get_or_insert(now);
         self.next_round = self.next_round.map(|_| now);
     }
 
@@ -253,9 +257,11 @@ impl CatchUp {
         let now = cx.now();
         let patience = cx.config().gossip.stream_timeout.saturating_mul(STALLED_TIMEOUTS);
         for set in Set::ALL {
-            if self.is_caught_up(set)
-                || now.since(*self.stalled_since[set as usize].get_or_insert(now)) < patience
-            {
+            let mut since = *self.stalled_since[set as usize].get_or_insert(now);
+            if set == Set::Values {
+                since = since.min(self.accepted_at.unwrap_or(now));
+            }
+            if self.is_caught_up(set) || now.since(since) < patience {
                 continue;
             }
 
@@ -267,7 +273,7 @@ impl CatchUp {
                 self.complete(set);
                 let what = if set == Set::Values { "values" } else { "states" };
                 let text = format_args!(
-                    "this node no longer waits for members that sent no {what} for {patience:.0?}"
+                    "this node no longer waits for the {what} of live members, after {patience:.0?}"
                 );
                 cx.log(Severity::Warn, text);
             }

@@ -162,7 +162,7 @@ impl Surge {
         self.has_begun = was_running || (self.calm_at >= full && members > SMALL_CLUSTER);
     }
 
-    /// Begins a surge at once if a peer lists enough further members.
+    /// Begins a surge at once if the state of a peer has enough further members.
     pub(crate) fn expect_members(&mut self, env: &Env, own: usize, of_peer: usize) {
         let joins = of_peer.min(env.config().limits.max_members).saturating_sub(own);
         if joins > joins_min(own + joins) {
@@ -206,7 +206,7 @@ impl Surge {
         env.timers.set(Timer::SurgeDigest, due.max(self.next_pull));
     }
 
-    /// Plans a push/pull if the sender of a digest lists further members.
+    /// Plans a push/pull if the sender of a digest lists further members. A digest is easily forged, so it begins no surge.
     pub(crate) fn compare(
         &mut self,
         env: &mut Env,
@@ -215,7 +215,6 @@ impl Surge {
         list: ListDigest<'_>,
     ) {
         self.has_begun = self.is_running(env.now());
-        self.expect_members(env, members.present(), usize::try_from(list.members).unwrap_or(usize::MAX));
 
         let source = Source { peer, members: list.members, digest: list.digest, attempts: 0 };
         let rank = |source: &Source| (source.has_more(members), source.peer.is_some(), source.members);

@@ -21,7 +21,7 @@ use crate::wire::codecs::Codecs;
 use crate::wire::stream::{PushPull, StreamMessage, StreamReader};
 use crate::wire::swim::{Accusation, NodeState};
 
-/// Most claims of one step, and most of them that change a member. Either takes one or two milliseconds.
+/// Most claims of one step, and most of them that change a member.
 const CLAIMS_PER_STEP: usize = 2048;
 const CHANGES_PER_STEP: u64 = 192;
 

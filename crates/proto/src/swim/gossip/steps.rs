@@ -1,4 +1,4 @@
-//! The work on large full states. It runs in steps of a few milliseconds, and the node answers pings between them.
+//! The work on large full states. It runs in steps, and the node answers pings between them.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -13,7 +13,7 @@ use crate::swim::timer::Timer;
 use crate::wire::compress::Deflation;
 use crate::wire::stream::{Inflating, StreamReader};
 
-/// The time from one step to the next. It exceeds a step, so that the driver gets to wait for its sockets.
+/// The time from one step to the next. After a shorter step, the driver gets to wait for its sockets.
 const STEP_INTERVAL: Duration = Duration::from_millis(5);
 /// Most jobs that wait. Each holds a full state, so further ones run at once.
 const JOBS_MAX: usize = 4;
@@ -44,6 +44,13 @@ impl Gossip {
         self.jobs.push_back(job);
         if self.jobs.len() == 1 {
             self.env.set_timer(Timer::Step, STEP_INTERVAL);
+        }
+    }
+
+    /// Runs all waiting jobs to their end, because a stream cannot wait for its steps.
+    pub(super) fn finish_jobs(&mut self, cx: &mut Cx<'_>) {
+        while !self.jobs.is_empty() {
+            self.run_next_step(cx);
         }
     }
 

@@ -40,8 +40,13 @@ impl Gossip {
             StreamEvent::Data(bytes) => return self.receive_stream_data(cx, id, bytes),
             StreamEvent::Written => self.streams.handle_written(&mut self.env, id),
             StreamEvent::Ended => self.streams.handle_end(&mut self.env, id),
-            StreamEvent::Failed(_) if self.streams.has_unhandled_message(id) => None,
-            StreamEvent::Failed(error) => self.streams.fail(&mut self.env, id, ExchangeError::Io(error)),
+            StreamEvent::Failed(error) => {
+                if self.streams.has_unhandled_message(id) {
+                    self.finish_jobs(cx);
+                    self.env.discard_actions(id);
+                }
+                self.streams.fail(&mut self.env, id, ExchangeError::Io(error))
+            }
             StreamEvent::Refused(error) => {
                 refused_ping = self.streams.dialled_ping(id);
                 self.streams.fail(&mut self.env, id, ExchangeError::ConnectionRefused(error))

@@ -1,5 +1,7 @@
 //! Replaces the gossip about joins during a [surge](crate::swim::exchange::surge).
 
+use core::mem;
+
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Notification;
 use crate::swim::exchange::request::{Purpose, Request};
@@ -94,7 +96,9 @@ impl Gossip {
     }
 
     pub(super) fn receive_list_digest(&mut self, cx: &mut Cx<'_>, from: &Address, list: ListDigest<'_>) {
-        if !self.compares_lists(cx) {
+        // Each digest costs a pass over all members, and a node sends it in a datagram of its own.
+        let is_repeated = mem::replace(&mut cx.has_list_digest, true);
+        if is_repeated || !self.compares_lists(cx) {
             return;
         }
 
@@ -116,7 +120,7 @@ impl Gossip {
         }
     }
 
-    /// Names the peer of a push/pull to the layer above, which needs its own data about the new members.
+    /// Records the seed of a join. In a surge, notifies the layer above, which needs the states of the new members.
     pub(super) fn report_exchange(&mut self, cx: &mut Cx<'_>, request: &Request) {
         if request.purpose != Purpose::Sync && !request.peer.addr.same_socket(&self.view.local().addr) {
             self.surge.record_seed(self.env.now(), &request.peer.addr);

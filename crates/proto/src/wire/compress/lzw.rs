@@ -10,7 +10,7 @@ use super::{Compression, Malformed, check_size, grow, put_envelope};
 use crate::prelude::*;
 
 const LITERAL_BITS: u8 = 8;
-/// Most plain bytes of one step. Compressing them takes one or two milliseconds.
+/// Most plain bytes of one step.
 const STEP_BYTES: usize = 64 << 10;
 
 /// An encoder and a decoder. Each is allocated on first use and then reused.

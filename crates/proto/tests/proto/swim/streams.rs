@@ -422,3 +422,27 @@ fn push_pull_is_answered_while_other_peers_do_not_read_replies() {
     assert!(ids.iter().all(|id| rig.written(*id).is_some()));
     assert!(ids.iter().enumerate().all(|(at, id)| rig.is_closed(*id) == (at < 3)));
 }
+
+#[test]
+fn large_state_is_merged_without_an_action_on_its_broken_stream() {
+    let mut rig = Rig::with(rig_config());
+    let id = rig.accept();
+
+    rig.stream(id, StreamEvent::Data(&push_pull(true, &[NodeClaim::of(2, 1)], &vec![0; 1 << 20])));
+    rig.stream(id, StreamEvent::Failed("reset".into()));
+    rig.pass(Duration::from_millis(100));
+
+    assert_eq!(rig.gossip.members().present(), 2);
+    assert!(rig.written(id).is_none() && !rig.is_closed(id));
+}
+
+#[test]
+fn steps_do_not_let_a_complete_message_time_out() {
+    let mut rig = Rig::with(Config { stream_timeout: Duration::from_millis(12), ..rig_config() });
+    let id = rig.accept();
+
+    rig.stream(id, StreamEvent::Data(&push_pull(true, &[NodeClaim::of(2, 1)], &vec![0; 1 << 20])));
+    rig.pass(Duration::from_millis(20));
+
+    assert!(rig.written(id).is_some() && !rig.is_closed(id));
+}

@@ -130,3 +130,24 @@ fn operator_ends_the_wait_for_a_live_member_that_sends_no_values() {
 
     assert!(sim.until(2 * SECOND, SECOND, |sim| status(sim, 0).is_confirmed));
 }
+
+#[test]
+fn further_members_do_not_prolong_the_wait_after_an_acceptance() {
+    let sim = &mut cluster_with_snapshots(2);
+    sim.kill(0);
+    write(sim, 1, Write::put("large", vec![0; 3000])).unwrap();
+    sim.network.faults.insert(1, Fault { refuses_streams: true, ..Fault::default() });
+    sim.start(0).unwrap();
+    sim.join(1, 0);
+    sim.run(SECOND);
+    decide(sim, 0, Decision::Accept).unwrap();
+
+    for at in 2..5 {
+        assert!(!status(sim, 0).is_confirmed);
+        sim.add(newcomer(at)).unwrap();
+        sim.join(at, 0);
+        sim.run(21 * SECOND);
+    }
+
+    assert!(status(sim, 0).is_confirmed);
+}
