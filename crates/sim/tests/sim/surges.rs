@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use serfdom_proto::serf::state::Write;
 use serfdom_proto::serf::{Command, Config, Node, Readiness, Status};
+use serfdom_proto::swim::State;
 use serfdom_proto::wire::packet::pack_compound;
-use serfdom_proto::wire::swim::Kind;
-use serfdom_sim::{Link, NodeIndex, RawMessage, Sim, Stall};
+use serfdom_proto::wire::swim::{Accusation, Kind, put};
+use serfdom_sim::{Fault, Link, NodeIndex, RawMessage, Sim, Stall};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
@@ -92,6 +93,33 @@ fn slow_member_is_not_suspected_in_a_surge_but_dead_ones_fail() {
     sim.stall(3, Stall::Frozen);
     let have_failed = |sim: &Sim| (4..NODES).all(|at| (1..4).all(|of| sim.status(at, of) == Status::Failed));
     assert!(sim.until(120 * SECOND, SECOND, have_failed));
+}
+
+#[test]
+fn node_that_misses_a_refutation_does_not_list_the_member_as_failed() {
+    let mut config = Sim::lan(0);
+    config.gossip.push_pull_interval = Duration::ZERO;
+    let mut sim = Sim::converged(9, 40, &config, Link::lan()).unwrap();
+    let accuse = |sim: &mut Sim, to, by: &[u8]| {
+        let (mut bytes, accusation) = (Vec::new(), Accusation { incarnation: 1, node: b"n0001", from: by });
+        put(&mut bytes, Kind::Suspect, |writer| accusation.write(writer));
+        sim.inject(to, RawMessage { from: sim.addr(2), bytes, stream: false });
+    };
+
+    // The gossip of the refutation ends before node 0 receives the suspicion.
+    sim.network.faults.insert(0, Fault { loss_in: 1.0, ..Fault::default() });
+    accuse(&mut sim, 1, b"n0002");
+    sim.run(3 * SECOND);
+    sim.network.faults.clear();
+    for accuser in [b"n0002", b"n0003", b"n0004"] {
+        accuse(&mut sim, 0, accuser);
+    }
+    assert_eq!(sim.gossip_member(0, 1).unwrap().state, State::Suspect);
+
+    sim.run(10 * SECOND);
+
+    assert_eq!(sim.gossip_member(0, 1).unwrap().state, State::Alive);
+    assert_eq!(sim.node(0).unwrap().stats().failed, 0);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use super::Gossip;
 use crate::swim::cx::Cx;
 use crate::swim::identity::{Address, Name};
+use crate::swim::load::SMALL_CLUSTER;
 use crate::swim::member::Slot;
 use crate::swim::members::sites::PlaceReader;
 use crate::swim::members::table::RingDirection;
@@ -183,7 +184,9 @@ impl Gossip {
         let members = self.view.members();
         let may_answer = !self.verdicts.contains(slot) && !self.sites.is_lost(members, slot);
         let is_strained = self.env.load.is_strained();
-        if !(members.has_remote_sites() || is_strained) || !may_answer {
+        // The load may have ended since, or may be that of other members only.
+        let may_miss_refutation = members.has_remote_sites() || members.known() > SMALL_CLUSTER;
+        if !(may_miss_refutation || is_strained) || !may_answer {
             return false;
         }
 
