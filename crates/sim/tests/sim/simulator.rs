@@ -58,7 +58,8 @@ fn member_whose_firewall_refuses_connections_is_not_declared_failed() {
     sim.network.link.loss = 0.1;
     for step in 0..150 {
         sim.stall_for(step % 6, Stall::Frozen, Duration::from_millis(1200));
-        let until = sim.now() + 2 * SECOND;
+        // A probe fails only if it begins early in a stall, so the stalls drift against the probes.
+        let until = sim.now() + Duration::from_millis(2030);
         while let Some((at, event)) = sim.advance(until) {
             let is_failure =
                 |event: &Event| matches!(event, Event::Member(m) if m.kind == MemberEventKind::Failed);

@@ -65,9 +65,11 @@ impl CrashChecks {
     /// Returns the pings for untested stream ports of the observed members, a few in each probe interval.
     pub(crate) fn test_ports(&mut self, env: &mut Env, view: &View) -> Vec<StreamPing> {
         let mut pings = Vec::new();
+        let mut dialled = Vec::new();
         while pings.len() < FIRST_DIALS
-            && let Some(slot) = self.untested_member(env.config(), view)
+            && let Some(slot) = self.untested_member(env.config(), view, &dialled)
         {
+            dialled.push(slot);
             if let StreamPort::Dialled(times) = self.ports.entry(slot).or_insert(StreamPort::Dialled(0)) {
                 *times += 1;
             }
@@ -77,8 +79,8 @@ impl CrashChecks {
         pings
     }
 
-    fn untested_member(&self, config: &Config, view: &View) -> Option<Slot> {
-        observed(config, view).find(|slot| {
+    fn untested_member(&self, config: &Config, view: &View, except: &[Slot]) -> Option<Slot> {
+        observed(config, view).filter(|slot| !except.contains(slot)).find(|slot| {
             let has_dials_left = match self.ports.get(slot) {
                 None => true,
                 Some(StreamPort::Dialled(times)) => *times < DIALS_MAX,
@@ -287,8 +289,18 @@ mod tests {
         let view = view(&mut env, 2);
         let mut checks = CrashChecks::default();
 
-        let dials = [(); 3].map(|()| checks.test_ports(&mut env, &view).len());
+        let dials = [(); 4].map(|()| checks.test_ports(&mut env, &view).len());
 
-        assert_eq!(dials, [2, 1, 0]);
+        assert_eq!(dials, [1, 1, 1, 0]);
+    }
+
+    #[test]
+    fn dials_of_one_interval_go_to_different_members() {
+        let mut env = env();
+        let view = view(&mut env, 3);
+
+        let pings = CrashChecks::default().test_ports(&mut env, &view);
+
+        assert_ne!(pings[0].to, pings[1].to);
     }
 }
