@@ -41,6 +41,13 @@ pub(crate) enum RingDirection {
     Backwards,
 }
 
+/// A member in the ring. With the hash at hand, a search reads no names, which lie all over the memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct RingPlace {
+    hash: u32,
+    slot: Slot,
+}
+
 /// A member that was removed from the table.
 #[derive(Debug)]
 pub(crate) struct Forgotten {
@@ -67,7 +74,7 @@ pub(crate) struct Forgotten {
 #[derive(Debug, Default)]
 pub struct Members {
     slots: Slab<Member>,
-    ring: Vec<Slot>,
+    ring: Vec<RingPlace>,
     by_name: HashTable<Slot>,
     /// Index by host. Built on first use: when a limit is reached, or when streams hold many bytes.
     by_host: Option<HashTable<Slot>>,
@@ -118,7 +125,7 @@ impl Members {
 
         let hash = |slot: &Slot| self.hasher.hash_one(self[*slot].addr.host.ip());
         let mut by_host = HashTable::with_capacity(self.ring.len());
-        for slot in &self.ring {
+        for RingPlace { slot, .. } in &self.ring {
             by_host.insert_unique(hash(slot), *slot, hash);
         }
         self.by_host = Some(by_host);
@@ -143,9 +150,8 @@ impl Members {
 
     /// A number that is equal on nodes that list the same members as present, with the same incarnations.
     pub(crate) fn digest(&self) -> u64 {
-        let present = self.slots.iter().map(|(_, member)| member).filter(|member| !member.state.is_gone());
-        let hash =
-            |member: &Member| u64::from(ring_hash(member.name.as_bytes())) * u64::from(member.incarnation);
+        let present = self.ring.iter().filter(|place| !self[place.slot].state.is_gone());
+        let hash = |place: &RingPlace| u64::from(place.hash) * u64::from(self[place.slot].incarnation);
         present.map(hash).fold(0, u64::wrapping_add)
     }
 
@@ -181,7 +187,7 @@ impl Members {
 
     /// Iterates over all members in ring order.
     pub fn iter(&self) -> impl Iterator<Item = &Member> {
-        self.ring.iter().map(|slot| &self[*slot])
+        self.ring.iter().map(|place| &self[place.slot])
     }
 
     /// Adds the unknown ones of `members`, until `max` are known. Sorts the ring only once.
@@ -194,17 +200,18 @@ impl Members {
         let mut ring = mem::take(&mut self.ring);
         for member in members {
             if ring.len() < max && self.find(member.name.as_bytes()).is_none() {
-                ring.push(self.store(member.clone()));
+                let slot = self.store(member.clone());
+                ring.push(self.ring_place(slot));
             }
         }
-        ring.sort_by_cached_key(|slot| self.ring_key(*slot));
+        ring.sort_unstable();
         self.ring = ring;
     }
 
     /// Adds a member at its position in the ring.
     pub(super) fn insert(&mut self, member: Member) -> Slot {
         let slot = self.store(member);
-        self.ring.insert(self.position(slot), slot);
+        self.ring.insert(self.position(slot), self.ring_place(slot));
         slot
     }
 
@@ -238,8 +245,9 @@ impl Members {
 
     /// Removes the members for which `is_obsolete` returns true. Returns them in ring order.
     pub(super) fn forget(&mut self, is_obsolete: impl Fn(Slot, &Member) -> bool) -> Vec<Forgotten> {
-        let obsolete = self.ring.extract_if(.., |slot| is_obsolete(*slot, &self.slots[slot.index()]));
-        let obsolete: Vec<Slot> = obsolete.collect();
+        let obsolete =
+            self.ring.extract_if(.., |place| is_obsolete(place.slot, &self.slots[place.slot.index()]));
+        let obsolete: Vec<Slot> = obsolete.map(|place| place.slot).collect();
         obsolete.into_iter().map(|slot| Forgotten { slot, member: self.remove(slot) }).collect()
     }
 
@@ -268,7 +276,7 @@ impl Members {
             RingDirection::Forwards => (start + distance) % len,
             RingDirection::Backwards => (start + len - distance) % len,
         });
-        positions.map(|position| self.ring[position]).filter(|slot| !self[*slot].state.is_gone())
+        positions.map(|position| self.ring[position].slot).filter(|slot| !self[*slot].state.is_gone())
     }
 
     /// Returns up to `k` members for which `fit` returns true. They come from a fixed sequence that has every
@@ -284,7 +292,7 @@ impl Members {
         let sequence = (0..others).map(|_| {
             let distance = 1 + (*cursor % others) * step % others;
             *cursor = cursor.wrapping_add(1);
-            self.ring[(at + distance) % (others + 1)]
+            self.ring[(at + distance) % (others + 1)].slot
         });
         sequence.filter(|slot| fit(*slot, &self[*slot])).take(k).collect()
     }
@@ -308,13 +316,13 @@ impl Members {
         self.walk(from, &mut cursor, k, fit)
     }
 
-    fn ring_key(&self, slot: Slot) -> (u32, Slot) {
-        (ring_hash(self[slot].name.as_bytes()), slot)
+    fn ring_place(&self, slot: Slot) -> RingPlace {
+        RingPlace { hash: ring_hash(self[slot].name.as_bytes()), slot }
     }
 
     fn position(&self, slot: Slot) -> usize {
-        let key = self.ring_key(slot);
-        self.ring.partition_point(|other| self.ring_key(*other) < key)
+        let place = self.ring_place(slot);
+        self.ring.partition_point(|other| *other < place)
     }
 }
 
@@ -323,7 +331,7 @@ impl Members {
     /// Gives the local node a site.
     pub(super) fn index_sites(&mut self, own: Name, read: PlaceReader) {
         let mut sites = SiteIndex::new(own, read);
-        for slot in &self.ring {
+        for RingPlace { slot, .. } in &self.ring {
             sites.set(*slot, &self[*slot].meta);
         }
         self.sites = Some(sites);
@@ -350,7 +358,7 @@ impl Members {
     /// The members of another site that are not gone.
     pub(crate) fn present_in(&self, site: &Name) -> impl Iterator<Item = Slot> {
         let fits = move |slot: &Slot| self.remote_site(*slot) == Some(site) && !self[*slot].state.is_gone();
-        self.ring.iter().copied().filter(fits)
+        self.ring.iter().map(|place| place.slot).filter(fits)
     }
 
     /// The [neighbours](Members::neighbours) in the site of `from`.
