@@ -4,6 +4,7 @@
 
 mod trust;
 
+use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
@@ -80,8 +81,9 @@ const GOSSIP_VERSION: u8 = 2;
 #[derive(derive_more::Debug)]
 #[debug("Node({gossip:?}, {})", layer.context().state())]
 pub struct Node {
-    gossip: Gossip,
-    layer: Layer,
+    // Boxed, so that a move of the node copies no kilobytes to the stack.
+    gossip: Box<Gossip>,
+    layer: Box<Layer>,
     tasks: Tasks,
     leave: PendingLeave,
 }
@@ -115,8 +117,8 @@ impl Node {
 
         let mut rng = Rng::from_seed(seed);
         let gossip_seed = rng.seed();
-        let mut layer = Layer::new(config, rng, now);
-        let mut gossip = Gossip::new(gossip_config, gossip_seed, now, &mut layer)?;
+        let mut layer = Box::new(Layer::new(config, rng, now));
+        let mut gossip = Box::new(Gossip::new(gossip_config, gossip_seed, now, &mut *layer)?);
 
         if let Some(site) = &layer.context().config().site {
             gossip.set_site(site.as_str().into(), mark::place);
@@ -305,16 +307,9 @@ impl Node {
     /// Those of [`Node::member_state`].
     pub fn member_states(&self) -> Result<Vec<(Member, MemberState)>, StateError> {
         let replica = self.layer.caught_up_replica(Set::MemberStates)?;
-        let present = self.table().iter().filter(|record| record.status().is_present());
-
-        let mut states: Vec<_> = present
-            .filter_map(|record| {
-                let (member, _) = self.admit_member(record.to_member())?;
-                Some((member, replica.member_state(record.name().as_bytes())))
-            })
-            .collect();
-        states.sort_unstable_by(|(a, _), (b, _)| a.name.cmp(&b.name));
-        Ok(states)
+        let present = self.members().into_iter().filter(|member| member.status.is_present());
+        let admitted = present.filter_map(|member| self.admit_member(member)).map(|(member, _)| member);
+        Ok(replica.with_states(admitted.collect()))
     }
 
     /// The last state that this node has of a member, also if the member is gone or this node has not caught up.
@@ -602,14 +597,14 @@ impl Node {
 
         // A member is pruned only after it is gone in the gossip layer.
         let now = self.cx().now();
-        self.gossip.declare_left(&mut Cx::new(now, &mut self.layer, None), name.as_bytes());
+        self.gossip.declare_left(&mut Cx::new(now, &mut *self.layer, None), name.as_bytes());
         self.layer.prune(name);
     }
 
     fn pause(&mut self, id: CommandId, duration: Duration) {
         self.cx_mut().outbox.keep_back();
         let now = self.cx().now();
-        self.gossip.pause(&mut Cx::new(now, &mut self.layer, None), duration);
+        self.gossip.pause(&mut Cx::new(now, &mut *self.layer, None), duration);
         self.cx_mut().complete(id, Outcome::Ok);
     }
 
@@ -653,7 +648,7 @@ impl Node {
     fn start_gossip_command(&mut self, task: Task, command: impl FnOnce(CommandId) -> swim::Command) {
         let id = self.tasks.insert(task, None);
         let now = self.cx().now();
-        self.gossip.handle(now, Input::Command(command(id)), &mut self.layer);
+        self.gossip.handle(now, Input::Command(command(id)), &mut *self.layer);
     }
 
     fn start_push_pull(&mut self, task: Task, peers: Vec<Peer>) {
@@ -669,7 +664,7 @@ impl Node {
     fn start_bare_ping(&mut self, task: Task, peer: Peer) {
         let id = self.tasks.insert(task, None);
         let now = self.cx().now();
-        self.gossip.ping_on_request(&mut Cx::new(now, &mut self.layer, None), id, peer, false);
+        self.gossip.ping_on_request(&mut Cx::new(now, &mut *self.layer, None), id, peer, false);
     }
 
     fn fits_in_datagram(&self, intent: &[u8]) -> bool {
@@ -833,7 +828,7 @@ impl Node {
         self.layer.request_due_write();
 
         let now = self.cx().now();
-        self.gossip.wake(now, &mut self.layer);
+        self.gossip.wake(now, &mut *self.layer);
     }
 }
 
@@ -855,7 +850,7 @@ impl Machine for Node {
         match input {
             Input::Command(command) => self.run_command(command),
             _ if self.state() == NodeState::Shutdown => return,
-            input => self.gossip.run(&mut Cx::new(now, &mut self.layer, None), input, |_, _, _| {}),
+            input => self.gossip.run(&mut Cx::new(now, &mut *self.layer, None), input, |_, _, _| {}),
         }
 
         if is_timeout {

@@ -33,6 +33,8 @@ use crate::transport::Sockets;
 /// Limit for the requests, for the stream reports and for the datagrams of one iteration. Reading several
 /// datagrams saves wake-ups under load. The limit keeps an iteration to about a millisecond.
 const INPUTS_PER_TURN: usize = 64;
+/// After an iteration of this length, such as a step of a large merge, pings may be waiting.
+const LONG_TURN: Duration = Duration::from_millis(1);
 /// A driver that is this late for a deadline reads more datagrams than usual first.
 const LATE: Duration = Duration::from_millis(100);
 /// A driver that is this late for its alarm counts a stall. Peers wait this long for an ack by default.
@@ -115,7 +117,11 @@ impl<H: EventHandler> EventLoop<H> {
                 break;
             }
             // Under a flood of packets this loop never waits, and the program's tasks may share the thread.
-            yield_now().await;
+            if self.clock.now().since(self.woke_at) >= LONG_TURN {
+                yield_to_sockets().await;
+            } else {
+                yield_now().await;
+            }
         }
 
         self.with_machine(|this, machine| {
@@ -269,6 +275,9 @@ impl<H: EventHandler> EventLoop<H> {
         let began = self.clock.now();
         let passed = self.deadline.filter(|deadline| deadline.at <= began);
         if passed.is_some() {
+            // The work of a deadline can take milliseconds, for which no ack should wait.
+            self.datagrams.flush(machine, &mut self.diagnostics);
+            self.drain(machine);
             machine.handle(began, Input::Timeout);
         }
 
@@ -318,6 +327,14 @@ impl<H: EventHandler> EventLoop<H> {
             Effect::Stop => self.must_stop = true,
         }
     }
+}
+
+/// Like [`yield_now`], but tokio also looks at its sockets. Otherwise it does that only when no task can run.
+async fn yield_to_sockets() {
+    #[cfg(feature = "tokio")]
+    tokio::task::yield_now().await;
+    #[cfg(not(feature = "tokio"))]
+    yield_now().await;
 }
 
 /// Lets the other tasks of the executor run once.

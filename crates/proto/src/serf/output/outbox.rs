@@ -165,21 +165,22 @@ impl Outbox {
 
         let mut batches =
             [Join, Leave, Failed, Update, Reap].map(|kind| MemberEvent { kind, members: Vec::new() });
-        let is_burst = self.changes.len() > self.reported.len();
-        for (name, change) in mem::take(&mut self.changes) {
-            for kind in difference(self.reported.get(&name), &change) {
+        let mut changes = mem::take(&mut self.changes);
+        changes.retain(|name, change| {
+            for kind in difference(self.reported.get(name), change) {
                 batches[*kind as usize].members.push(change.to_member());
             }
             if change.kind == Reap {
-                self.reported.remove(&name);
-            } else {
-                self.reported.insert(name, change);
+                self.reported.remove(name);
             }
-        }
-        if is_burst {
-            // Insertions in ascending order leave the nodes of a tree half empty. Building it anew fills
-            // them.
-            self.reported = mem::take(&mut self.reported).into_iter().collect();
+            change.kind != Reap
+        });
+
+        if changes.len() > self.reported.len() {
+            // One pass over both is quicker than a search for each member, and fills the nodes of the tree.
+            self.reported.append(&mut changes);
+        } else {
+            self.reported.extend(changes);
         }
 
         for batch in batches {

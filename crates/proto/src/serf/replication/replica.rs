@@ -17,7 +17,7 @@ use crate::serf::command::{Failure, Outcome};
 use crate::serf::context::Context;
 use crate::serf::extension::{self, Kind};
 use crate::serf::mark;
-use crate::serf::member::{NodeState, Status};
+use crate::serf::member::{Member, NodeState, Status};
 use crate::serf::members::table::Table;
 use crate::serf::replication::batch::{Accepted, Batch, Sequel, Stamping};
 use crate::serf::replication::catch_up::CatchUp;
@@ -157,6 +157,11 @@ impl Replica {
     /// The state of a member, also if the member is gone.
     pub(crate) fn member_state(&self, name: &[u8]) -> MemberState {
         self.sets.member_state(name)
+    }
+
+    /// Adds the state to each of these members, which are sorted by name.
+    pub(crate) fn with_states(&self, members: Vec<Member>) -> Vec<(Member, MemberState)> {
+        self.sets.with_states(members)
     }
 
     pub(crate) fn digest(&self, set: Set) -> u64 {

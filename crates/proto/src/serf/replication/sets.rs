@@ -11,6 +11,7 @@ pub(super) use self::signed::admits_value;
 use self::signed::sign_part;
 use crate::serf::context::Context;
 use crate::serf::event::Event;
+use crate::serf::member::Member;
 use crate::serf::members::table::Table;
 use crate::serf::replication::arrivals::Arrivals;
 use crate::serf::replication::parts::{PartLists, owner_of, place_of, prefix_of};
@@ -78,6 +79,20 @@ impl Sets {
     /// The state of a member with all its parts, also if it is hidden.
     pub(super) fn member_state(&self, name: &[u8]) -> MemberState {
         self.part_at(Set::MemberStates, name).with_parts(self.part_lists.get(name))
+    }
+
+    /// Adds the state to each of these members, which are sorted by name. One pass replaces a search for each.
+    pub(super) fn with_states(&self, members: Vec<Member>) -> Vec<(Member, MemberState)> {
+        let mut entries = self.store(Set::MemberStates).with_prefix(b"").peekable();
+        let add_state = |member: Member| {
+            while entries.next_if(|entry| entry.key < member.name).is_some() {}
+            let entry = entries.next_if(|entry| entry.key == member.name);
+
+            let state = MemberState::of(entry.and_then(|entry| entry.value.as_ref()));
+            let parts = self.part_lists.get(member.name.as_bytes());
+            (member, state.with_parts(parts))
+        };
+        members.into_iter().map(add_state).collect()
     }
 
     /// One part of the state of this node.
