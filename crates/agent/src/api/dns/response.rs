@@ -8,6 +8,7 @@ use domain::base::message_builder::{AdditionalBuilder, AnswerBuilder, PushError}
 use domain::base::record::ComposeRecord;
 use domain::base::{Header, Message, MessageBuilder, Name, ParsedName, Question, Rtype, ToName, Ttl};
 use domain::rdata::{Cname, Ns, Ptr, Soa, Srv, Txt};
+use foldhash::fast::RandomState;
 use serfdom_proto::swim::Rng;
 
 use super::alias::{Aliases, Outside, Place};
@@ -133,13 +134,7 @@ fn push_limit(transport: Transport, edns: Option<Edns>) -> usize {
 
 /// Yields hosts in random order. It costs time only for the hosts that are taken.
 fn shuffled(mut hosts: Vec<HostId>, rng: &mut Rng) -> impl Iterator<Item = HostId> {
-    std::iter::from_fn(move || {
-        if hosts.is_empty() {
-            return None;
-        }
-        let position = rng.below(hosts.len());
-        Some(hosts.swap_remove(position))
-    })
+    (0..hosts.len()).map(move |_| hosts.swap_remove(rng.below(hosts.len())))
 }
 
 /// A response whose answer section is being written.
@@ -256,7 +251,9 @@ impl Response<'_> {
 
     /// Adds the addresses of each host, also those behind a host name. An address that hosts share appears once.
     fn push_addresses(&mut self, hosts: Hosts<'_>, family: Family) -> Pushed {
-        let mut added = HashSet::with_capacity(UDP_MIN / ADDRESS_SIZE);
+        let room = self.answer.push_limit().unwrap_or_default() / ADDRESS_SIZE;
+        let mut added =
+            HashSet::with_capacity_and_hasher(hosts.size_hint().0.min(room), RandomState::default());
         let mut push = |ip: IpAddr| {
             if family.has(ip) && added.insert(ip) {
                 push_address(&mut self.answer, QUESTION, ip)

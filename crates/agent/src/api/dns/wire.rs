@@ -39,10 +39,11 @@ pub(super) struct Record<'a, D> {
 
 impl<D: ComposeRecordData> ComposeRecord for Record<'_, D> {
     fn compose_record<T: Composer + ?Sized>(&self, target: &mut T) -> Result<(), T::AppendError> {
+        const CLASS_AND_TTL: u64 = (Class::IN.to_int() as u64) << 32 | TTL.as_secs() as u64;
+        let fields = u64::from(self.data.rtype().to_int()) << 48 | CLASS_AND_TTL;
+
         target.append_slice(self.owner)?;
-        self.data.rtype().compose(target)?;
-        Class::IN.compose(target)?;
-        TTL.compose(target)?;
+        target.append_slice(&fields.to_be_bytes())?;
         self.data.compose_len_rdata(target)
     }
 }
