@@ -18,8 +18,6 @@ use super::parameters::NoParameters;
 use super::queries::{QueryRequest, QueryResult, RunningQuery, Step, accepts_event_stream, steps};
 use super::status::{Info, info_document};
 
-/// The paths of this module. The OpenAPI document marks their operations.
-pub(super) const PATHS: [&str; 3] = ["/v1/event", "/v1/query", "/v1/stats"];
 /// The shortest `timeout` of a query, in seconds. A shorter one would select the default.
 const QUERY_SECONDS_MIN: f64 = 1e-9;
 

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 
 use axum::response::IntoResponse;
-use axum::{Json, body::Bytes, extract::Path, http::StatusCode};
+use axum::routing::{get, put};
+use axum::{Json, Router, body::Bytes, extract::Path, http::StatusCode};
 use axum_extra::extract::Query;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serfdom::Tags;
 use serfdom::text::{self, json::describe};
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::connection::Context;
 use super::error::{ApiError, ApiResult, bad_request, forbidden, unavailable};
@@ -27,14 +27,14 @@ use crate::model::health::{DRAINED, DRAINED_TAG};
 use crate::model::tags;
 use crate::support::text::logged_name;
 
-pub(super) fn routes() -> OpenApiRouter {
-    OpenApiRouter::new()
-        .routes(routes!(register_service, deregister_service))
-        .routes(routes!(pass_check))
-        .routes(routes!(fail_check))
-        .routes(routes!(drain_service, undrain_service))
-        .routes(routes!(drain_node, undrain_node))
-        .routes(routes!(local_tags, change_tags))
+pub(super) fn routes() -> Router {
+    Router::new()
+        .route("/v1/local/services/{id}", put(register_service).delete(deregister_service))
+        .route("/v1/local/services/{id}/pass", put(pass_check))
+        .route("/v1/local/services/{id}/fail", put(fail_check))
+        .route("/v1/local/services/{id}/drain", put(drain_service).delete(undrain_service))
+        .route("/v1/local/drain", put(drain_node).delete(undrain_node))
+        .route("/v1/local/tags", get(local_tags).patch(change_tags))
 }
 
 #[derive(Deserialize, IntoParams)]

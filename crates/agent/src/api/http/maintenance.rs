@@ -1,20 +1,20 @@
 //! `/v1/members/{name}/drain`: the drain of any member, or of one of its services.
 
-use axum::{Json, body::Bytes, extract::Path, http::StatusCode};
+use axum::routing::put;
+use axum::{Json, Router, body::Bytes, extract::Path, http::StatusCode};
 use axum_extra::extract::Query;
 use serde::Deserialize;
 use serfdom_client::remote::maintenance::{ErrorKind, MaintenanceError};
 use serfdom_client::remote::wire::MemberDrain;
 use utoipa::IntoParams;
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::connection::Context;
 use super::error::{ApiError, ApiResult};
 use super::local::{Drain, registry_error, require_empty};
 use super::parameters::not_empty;
 
-pub(super) fn routes() -> OpenApiRouter {
-    OpenApiRouter::new().routes(routes!(drain_member, undrain_member))
+pub(super) fn routes() -> Router {
+    Router::new().route("/v1/members/{name}/drain", put(drain_member).delete(undrain_member))
 }
 
 #[derive(Deserialize, IntoParams)]

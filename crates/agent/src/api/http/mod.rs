@@ -11,6 +11,8 @@ mod history;
 mod local;
 mod maintenance;
 mod members;
+#[cfg(test)]
+mod openapi_tests;
 mod page;
 mod parameters;
 mod queries;

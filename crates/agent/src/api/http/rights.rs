@@ -71,26 +71,14 @@ pub(in crate::api) fn need_of(rules: &[Rule], method: &Method, route: &str) -> O
 
 #[cfg(test)]
 mod tests {
-    use axum::body::{Body, to_bytes};
-    use tower_service::Service as _;
-
     use super::*;
-    use crate::api::http::routes::documented_routes;
+    use crate::api::http::openapi_tests::operations;
 
-    #[tokio::test]
-    async fn every_route_has_a_rule() {
-        let request = axum::http::Request::get("/v1/openapi.json").body(Body::empty()).expect("a request");
-        let response = documented_routes().call(request).await.expect("a response");
-        let text = to_bytes(response.into_body(), usize::MAX).await.expect("a body");
-        let document: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
-
-        for (path, operations) in document["paths"].as_object().expect("paths") {
-            let route = path.replace("{key}", "{*key}");
-            for method in operations.as_object().expect("operations").keys() {
-                let method: Method = method.to_uppercase().parse().expect("a method");
-                let needs_no_token = route == "/healthz" || route == "/readyz";
-                assert_eq!(need_of(RULES, &method, &route).is_none(), needs_no_token, "{method} {route}");
-            }
+    #[test]
+    fn every_route_has_a_rule() {
+        for (method, route) in operations() {
+            let needs_no_token = route == "/healthz" || route == "/readyz";
+            assert_eq!(need_of(RULES, &method, &route).is_none(), needs_no_token, "{method} {route}");
         }
     }
 }

@@ -12,18 +12,15 @@ use axum::http::header::{
 };
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
-use axum::{Router, body::Body, http::StatusCode, routing::get};
+use axum::routing::{get, post};
+use axum::{Router, body::Body, http::StatusCode};
 use futures_util::StreamExt;
 use serfdom_client::WRONG_TOKENS_MAX;
 use tokio::time::{sleep, timeout};
-use utoipa::OpenApi;
-use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
-use utoipa::openapi::{Content, Deprecated, Ref, ResponseBuilder};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::auth::{AuthError, bearer_token};
 use super::connection::{Client, Context};
-use super::error::{ApiError, ApiResult, ErrorDocument, bad_request, error_document};
+use super::error::{ApiError, ApiResult, bad_request, error_document};
 use super::{
     deprecated, events, history, local, maintenance, members, page, queries, rights, service_discovery,
     services, status, values,
@@ -44,69 +41,39 @@ const DISCARDED_MAX: usize = 1 << 20;
 /// Maximum time from the header of a request to the end of its body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The parts of the OpenAPI document that do not come from handlers.
-#[derive(OpenApi)]
-#[openapi(components(schemas(ErrorDocument)), security(("token" = []), ()), info(
-    title = "Serf agent",
-    version = "1",
-    description = "Members, services, shared values, events, queries and metrics of one agent. If `rpc_auth` is \
-                   set, all paths except `/healthz`, `/readyz` and `/v1/openapi.json` require it as a bearer token. \
-                   One of `tokens` can replace it; a request beyond its rights gets the status 403."
-))]
-struct Description;
+/// A test writes this file from the attributes of the handlers. Building it at run time would take 0.5 MB of code.
+pub(super) const OPENAPI: &str = include_str!("openapi.json");
 
 pub(super) fn router() -> Router {
-    documented_routes().merge(page::routes()).layer(from_fn(complete))
-}
-
-/// Creates the routes with their OpenAPI document.
-pub(super) fn documented_routes() -> Router {
-    let (router, mut document) = OpenApiRouter::with_openapi(Description::openapi())
-        .routes(routes!(members::members))
-        .routes(routes!(events::stream_events, events::fire_event))
-        .routes(routes!(queries::send_query))
-        .routes(routes!(members::coordinates))
-        .routes(routes!(members::rtt))
-        .routes(routes!(history::history))
-        .routes(routes!(status::info))
-        .routes(routes!(status::summary))
-        .routes(routes!(services::list_services))
-        .routes(routes!(services::list_instances))
-        .routes(routes!(services::stream_service_changes))
-        .routes(routes!(service_discovery::prometheus::prometheus_targets))
-        .routes(routes!(service_discovery::traefik::traefik_services))
-        .routes(routes!(service_discovery::render))
+    Router::new()
+        .route("/v1/members", get(members::members))
+        .route("/v1/events", get(events::stream_events).post(events::fire_event))
+        .route("/v1/queries", post(queries::send_query))
+        .route("/v1/coordinates", get(members::coordinates))
+        .route("/v1/rtt", get(members::rtt))
+        .route("/v1/history", get(history::history))
+        .route("/v1/info", get(status::info))
+        .route("/v1/summary", get(status::summary))
+        .route("/v1/services", get(services::list_services))
+        .route("/v1/services/{name}", get(services::list_instances))
+        .route("/v1/service-changes", get(services::stream_service_changes))
+        .route("/v1/sd/prometheus", get(service_discovery::prometheus::prometheus_targets))
+        .route("/v1/sd/traefik", get(service_discovery::traefik::traefik_services))
+        .route("/v1/render/{name}", get(service_discovery::render))
         .merge(local::routes())
         .merge(maintenance::routes())
         .merge(values::routes())
-        .routes(routes!(status::scrape_metrics))
-        .routes(routes!(deprecated::deprecated_event))
-        .routes(routes!(deprecated::deprecated_query))
-        .routes(routes!(deprecated::deprecated_stats))
+        .route("/metrics", get(status::scrape_metrics))
+        .route("/v1/event", post(deprecated::deprecated_event))
+        .route("/v1/query", post(deprecated::deprecated_query))
+        .route("/v1/stats", get(deprecated::deprecated_stats))
         .route_layer(from_fn(rights::check))
         .route_layer(from_fn(authorize))
-        .routes(routes!(status::health))
-        .routes(routes!(status::ready))
-        .split_for_parts();
-
-    let token = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
-    document.components.get_or_insert_default().add_security_scheme("token", token);
-
-    let error = Content::new(Some(Ref::from_schema_name("Error")));
-    let error = ResponseBuilder::new().description("An error.").content("application/json", error).build();
-    for (path, item) in &mut document.paths.paths {
-        let operations = [&mut item.get, &mut item.post, &mut item.put, &mut item.patch, &mut item.delete];
-        for operation in operations.into_iter().flatten() {
-            operation.responses.responses.insert("default".to_owned(), error.clone().into());
-            if deprecated::PATHS.contains(&path.as_str()) {
-                operation.deprecated = Some(Deprecated::True);
-            }
-        }
-    }
-
-    let document = document.to_json().expect("the document has string keys");
-    let document = ([(CONTENT_TYPE, "application/json")], document);
-    router.route("/v1/openapi.json", get(document))
+        .route("/healthz", get(status::health))
+        .route("/readyz", get(status::ready))
+        .route("/v1/openapi.json", get(([(CONTENT_TYPE, "application/json")], OPENAPI)))
+        .merge(page::routes())
+        .layer(from_fn(complete))
 }
 
 /// Runs the handler of a request. Converts errors to JSON, sets the common headers, and counts and logs the request.

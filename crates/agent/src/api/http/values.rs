@@ -2,13 +2,13 @@
 
 use std::convert::Infallible;
 
-use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::Path;
 use axum::http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
-use axum::routing::any;
+use axum::routing::{any, get};
+use axum::{Json, Router};
 use axum_extra::extract::Query;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -16,8 +16,6 @@ use serfdom::{SharedValue, StateError};
 use serfdom_client::remote::values::{Change, Value, ValueDocument, ValueHistory};
 use tokio::task::yield_now;
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use super::connection::Context;
 use super::error::{ApiError, ApiResult, bad_request, forbidden, node_error, unavailable};
@@ -33,18 +31,15 @@ const PIECE_BYTES: usize = 256 << 10;
 
 const NO_CONDITIONS: &str = "shared values have no locks and no conditional writes: the last write wins";
 
-pub(super) fn routes() -> OpenApiRouter {
-    // OpenAPI has no syntax for a parameter with slashes, so the router has another path than the document.
-    let (schemas, paths, methods) = routes!(get_value, put_value, delete_value);
-    let documented = OpenApiRouter::<()>::new().routes((schemas, paths, methods.clone())).into_openapi();
-
+pub(super) fn routes() -> Router {
     // An unset variable in a script must not look like a missing key.
     let empty_key = async || bad_request("the key is empty; GET /v1/kv lists the keys");
-    OpenApiRouter::with_openapi(documented)
-        .route("/v1/kv/{*key}", methods)
+
+    Router::new()
+        .route("/v1/kv/{*key}", get(get_value).put(put_value).delete(delete_value))
         .route("/v1/kv/", any(empty_key))
-        .routes(routes!(list_values))
-        .routes(routes!(value_history))
+        .route("/v1/kv", get(list_values))
+        .route("/v1/kv-history", get(value_history))
 }
 
 #[derive(Default, Deserialize, IntoParams)]
