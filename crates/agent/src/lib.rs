@@ -74,6 +74,7 @@ pub mod command_line {
     pub use crate::support::json::{to_string_line, to_string_pretty};
     pub use crate::support::platform::{SignalKind, listen_for};
     pub use crate::support::text::nearest;
+    pub use crate::support::trees::{CollectTree, Tree};
 }
 
 pub mod events {

@@ -9,6 +9,7 @@ use serfdom::text::json::describe;
 use super::{members, normalize};
 use crate::support::files::{self, FileError};
 use crate::support::json;
+use crate::support::trees::CollectTree;
 
 type Tags = BTreeMap<String, String>;
 
@@ -50,7 +51,7 @@ pub(super) fn load(path: &Path) -> Result<TagsFile, String> {
 fn decode(text: &str) -> Result<Tags, String> {
     let tags: Option<BTreeMap<String, Option<String>>> = serde_json::from_str(text)
         .map_err(|error| format!("Failed to decode tags file: {}", describe(text, &error)))?;
-    Ok(tags.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default())).collect())
+    Ok(tags.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default())).collect_tree())
 }
 
 /// Why the content of a file is invalid. A file that cannot be read may be intact, so it has no damage.

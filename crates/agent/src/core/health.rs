@@ -13,6 +13,7 @@ use crate::model::health_item::health_items;
 use crate::model::node::Node;
 use crate::model::service::announcement::Announcement;
 use crate::support::text::quote;
+use crate::support::trees::CollectTree;
 
 /// The agent has no checks of a member.
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +59,7 @@ impl Core {
 
         move || {
             let states: BTreeMap<&Name, &MemberState> =
-                states.iter().map(|(member, state)| (&member.name, state)).collect();
+                states.iter().map(|(member, state)| (&member.name, state)).collect_tree();
 
             let mut problems = Vec::new();
             for member in members.iter().filter(|member| member.status == Status::Alive) {

@@ -22,6 +22,7 @@ use crate::checks::service::public_reason;
 use crate::model::health::{DRAINED_TAG, is_drained};
 use crate::model::service::announcement::DRAIN_REASON_MAX;
 use crate::support::text::{logged_name, lossy};
+use crate::support::trees::CollectTree;
 
 type Result<T> = std::result::Result<T, MaintenanceError>;
 
@@ -59,7 +60,7 @@ impl Core {
     /// The versions of Serfdom that the members announce, by name.
     pub(crate) fn member_versions(&self) -> BTreeMap<String, String> {
         let members = self.members();
-        members.iter().filter_map(|it| Some((lossy(it.name.as_bytes()), it.agent_version()?))).collect()
+        members.iter().filter_map(|it| Some((lossy(it.name.as_bytes()), it.agent_version()?))).collect_tree()
     }
 
     fn other_member(&self, member: Option<&str>) -> Option<Name> {

@@ -9,6 +9,7 @@ use tokio::task::JoinError;
 
 use super::catalog::{Incomplete, LiveCatalog};
 use crate::support::text::quote;
+use crate::support::trees::CollectTree;
 use crate::templates::{Template, TemplateError};
 
 /// Why a client receives no text.
@@ -64,5 +65,5 @@ impl NamedTemplates {
 
 fn by_name(templates: &[Template]) -> BTreeMap<String, Template> {
     let named = templates.iter().filter(|template| !template.settings.name.is_empty());
-    named.map(|template| (template.settings.name.clone(), template.clone())).collect()
+    named.map(|template| (template.settings.name.clone(), template.clone())).collect_tree()
 }

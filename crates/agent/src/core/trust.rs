@@ -18,6 +18,7 @@ use super::Core;
 use super::peers;
 use super::values::error::ValueError;
 use crate::support::text::lossy;
+use crate::support::trees::CollectTree;
 
 pub(crate) const INVITE_ANEW: &str =
     "get a new invitation with `serf invite`, and start with an empty data directory";
@@ -66,7 +67,7 @@ impl Core {
             cluster: shown_id(status.cluster),
             audit: status.is_audit,
             invitation: shown_id(status.own.id),
-            roles: status.roles.iter().map(|role| (role.name().to_owned(), rights_of(role))).collect(),
+            roles: status.roles.iter().map(|role| (role.name().to_owned(), rights_of(role))).collect_tree(),
             invitations: invitations.collect(),
             revoked: status.revoked.into_iter().map(shown_id).collect(),
             unverified,

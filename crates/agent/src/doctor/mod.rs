@@ -31,6 +31,7 @@ use crate::config::{Config, HostNames};
 use crate::model::locality::Locality;
 use crate::seeds::JoinList;
 use crate::support::text::logged_name;
+use crate::support::trees::CollectTree;
 use crate::telemetry::Telemetry;
 use crate::telemetry::incidents::Incident;
 
@@ -199,7 +200,7 @@ impl Doctor {
 
     /// Takes the live members, among them the local node with its advertised address.
     fn set_members(&mut self, live: Vec<Node>) {
-        self.members = live.into_iter().map(|node| (node.name.clone(), node)).collect();
+        self.members = live.into_iter().map(|node| (node.name.clone(), node)).collect_tree();
         self.local = self.members.remove(&self.local.name).unwrap_or_else(|| self.local.clone());
     }
 

@@ -10,6 +10,7 @@ use super::entry::{Change, Entry, OF_ALL_SERVICES, Topic, shortened, shortened_e
 use super::restored::RestoredServices;
 use crate::model::service::announcement::{Announcement, part_of, service_key};
 use crate::model::service::{CheckResult, Service};
+use crate::support::trees::CollectTree;
 
 /// The last state of a member that has announced something.
 #[derive(Clone, Default)]
@@ -65,7 +66,8 @@ pub(super) fn compare(
     };
 
     let [before, after] = Announcement::decode_changes(&previous, &state);
-    let mut removed: BTreeMap<_, _> = before.services.iter().map(|service| (&service.id, service)).collect();
+    let mut removed: BTreeMap<_, _> =
+        before.services.iter().map(|service| (&service.id, service)).collect_tree();
 
     let mut entries = Vec::new();
     for service in &after.services {
@@ -115,7 +117,7 @@ fn registration(node: &Name, service: &Service, topic: Topic) -> Entry {
 fn take_failing(failing: &mut BTreeSet<CheckKey>, service: &Service) -> BTreeSet<CheckKey> {
     let first = CheckKey { service_id: service.id.clone(), name: CompactString::default() };
     let taken: BTreeSet<_> =
-        failing.range(first..).take_while(|key| key.service_id == service.id).cloned().collect();
+        failing.range(first..).take_while(|key| key.service_id == service.id).cloned().collect_tree();
     for key in &taken {
         failing.remove(key);
     }

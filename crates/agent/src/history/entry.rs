@@ -13,6 +13,7 @@ use crate::model::health::{failing_checks, is_drained};
 use crate::model::service::Service;
 use crate::model::service::announcement::DRAIN_REASON_MAX;
 use crate::support::text::lossy;
+use crate::support::trees::CollectTree;
 
 /// Maximum length of a stored name or error, in bytes. Each host name fits. Peers can send names of 16 KiB.
 const TEXT_MAX: usize = 256;
@@ -207,8 +208,8 @@ impl<'a> MemberChange<'a> {
     }
 
     fn check_entries(&self) -> Vec<Entry> {
-        let before: BTreeSet<&[u8]> = self.previous.into_iter().flat_map(failing_checks).collect();
-        let after: BTreeSet<&[u8]> = failing_checks(self.member).collect();
+        let before: BTreeSet<&[u8]> = self.previous.into_iter().flat_map(failing_checks).collect_tree();
+        let after: BTreeSet<&[u8]> = failing_checks(self.member).collect_tree();
 
         let mut entries = Vec::new();
         for &check in before.symmetric_difference(&after) {

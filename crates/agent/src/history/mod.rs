@@ -46,6 +46,7 @@ use self::tokens::TokenRequests;
 use self::writer::Writer;
 use crate::model::service::announcement::Announcement;
 use crate::support::text::quote;
+use crate::support::trees::CollectTree;
 
 /// The number of member states that are compared before other tasks run. That takes about a millisecond.
 const STEP: usize = 64;
@@ -168,7 +169,7 @@ impl History {
 
     /// Sets the members whose removal is an exclusion by a key rotation.
     pub(crate) fn set_excluded(&self, names: &BTreeSet<String>) {
-        self.state().excluded = names.iter().map(Name::from).collect();
+        self.state().excluded = names.iter().map(Name::from).collect_tree();
     }
 
     /// Records the changes of services until the node has shut down.

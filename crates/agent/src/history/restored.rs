@@ -12,6 +12,7 @@ use serfdom::{Condition, Member, Name, Status};
 use super::entry::{
     Change, Entry, MemberChange, OF_ALL_SERVICES, RETURN_AFTER_FAILURE, RETURN_AFTER_LEAVE, Topic, shortened,
 };
+use crate::support::trees::CollectTree;
 
 /// The services of one member, by ID.
 pub(super) type RestoredServices = BTreeMap<Name, RestoredService>;
@@ -161,7 +162,7 @@ impl Restored {
 
     /// The entries for the live members of the last run that a complete member list lacks.
     pub(super) fn removals(&mut self, listed: &[Member]) -> Vec<Entry> {
-        let listed: BTreeSet<Name> = listed.iter().map(|member| shortened(&member.name)).collect();
+        let listed: BTreeSet<Name> = listed.iter().map(|member| shortened(&member.name)).collect_tree();
 
         let mut entries = Vec::new();
         self.members.retain(|node, member| {

@@ -14,6 +14,7 @@ use super::node::Node;
 use super::outages::{Rank, withdrawn};
 use super::selection::{Errors, document, selected_instances, selects};
 use super::service::Service;
+use crate::support::trees::CollectTree;
 
 /// The changes from one catalog to the next.
 pub(crate) type Changes = Box<dyn Iterator<Item = ChangeDocument> + Send>;
@@ -103,9 +104,9 @@ impl ChangeTracker {
         }
 
         // The guard can change instances whose member has not changed.
-        let withdrawn: BTreeSet<_> = self.groups.values().flat_map(Group::withdrawn).collect();
+        let withdrawn: BTreeSet<_> = self.groups.values().flat_map(Group::withdrawn).collect_tree();
         let guarded: BTreeSet<_> =
-            withdrawn.symmetric_difference(&before.withdrawn).map(|key| key.slot).collect();
+            withdrawn.symmetric_difference(&before.withdrawn).map(|key| key.slot).collect_tree();
         slots.extend(&guarded);
 
         let after = View { catalog, selection: before.selection.clone(), errors: before.errors, withdrawn };

@@ -8,6 +8,7 @@ use serfdom::proto::serf::is_site_name;
 
 use super::instance::Instance;
 use super::node::Node;
+use crate::support::trees::CollectTree;
 
 /// The tag with the site of a member.
 pub(crate) const SITE_TAG: &str = "site";
@@ -148,7 +149,7 @@ impl Locality {
             in_service.entry(instance.service.lower_name()).or_default().push(instance.node);
         }
         let in_use: BTreeMap<String, Group> =
-            in_service.into_iter().map(|(name, nodes)| (name, self.group_in_use(nodes))).collect();
+            in_service.into_iter().map(|(name, nodes)| (name, self.group_in_use(nodes))).collect_tree();
 
         selection.retain(|instance| {
             let group = in_use.get(&instance.service.lower_name());

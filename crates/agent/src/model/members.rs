@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 
 use super::tags;
 use crate::support::text::lossy;
+use crate::support::trees::CollectTree;
 
 /// A member. Invalid UTF-8 in names and tags is replaced by U+FFFD.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
@@ -47,7 +48,7 @@ impl MemberDocument {
             name: member.name.to_string(),
             addr: address(member),
             port: member.port,
-            tags: member.tags.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+            tags: member.tags.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect_tree(),
             status: member.status.to_string(),
             protocol: Protocol {
                 max: member.delegate_max,

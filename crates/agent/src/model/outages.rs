@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use serfdom::{Cause, Condition};
 use serfdom_client::{Pairs, message};
 
+use crate::support::trees::CollectTree;
+
 /// The name of [`Cause::Site`] in the records of an agent.
 const SITE_CAUSE: &str = "site";
 
@@ -136,7 +138,7 @@ pub(crate) fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>
         unreachable.select_nth_unstable(limit);
         unreachable.truncate(limit);
     }
-    unreachable.into_iter().map(|(_, member)| member).chain(in_lost_sites).collect()
+    unreachable.into_iter().map(|(_, member)| member).chain(in_lost_sites).collect_tree()
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use super::locality::Locality;
 use super::node::Node;
 use super::service::Service;
 use crate::support::text::{logged_name, nearest};
+use crate::support::trees::CollectTree;
 
 /// Whether documents have the errors of checks, which can contain the output of commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +91,7 @@ pub(crate) fn require_known(selection: &Selection, catalog: &Catalog) -> Result<
         return Ok(());
     }
 
-    let known: BTreeSet<_> = services().map(|service| service.name.as_str()).collect();
+    let known: BTreeSet<_> = services().map(|service| service.name.as_str()).collect_tree();
     let hint = nearest(name, known).map(|meant| format!("; did you mean '{meant}'?"));
     Err(UnknownService { name: name.clone(), hint: hint.unwrap_or_default() })
 }

@@ -5,11 +5,12 @@ use serfdom::{Member, Tags};
 use serfdom_proto::wire::tags::{decode, encode_pairs};
 
 use crate::support::text::lossy;
+use crate::support::trees::CollectTree;
 
 /// The tags of a member, with the same replacement of invalid UTF-8 as in RPC clients.
 pub(crate) fn of(member: &Member) -> Tags {
     let (raw, _error) = decode(&member.meta);
-    raw.iter().map(|(key, value)| (lossy(key), lossy(value))).collect()
+    raw.iter().map(|(key, value)| (lossy(key), lossy(value))).collect_tree()
 }
 
 /// Whether the tags are within the size limit of the protocol.

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::support::trees::CollectTree;
+
 /// The pairs, sorted by key. Three short pairs take one allocation, and a fifth of the memory of a tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "BTreeMap<String, String>")]
@@ -25,7 +27,7 @@ impl TextMap {
     }
 
     pub(crate) fn to_map(&self) -> BTreeMap<String, String> {
-        self.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+        self.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect_tree()
     }
 }
 

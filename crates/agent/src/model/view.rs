@@ -15,6 +15,7 @@ use super::names::{Candidate, hostname_of, make_unique};
 use super::node::Node;
 use super::selector::Selector;
 use super::{catalog, tags};
+use crate::support::trees::CollectTree;
 
 /// The members of a cluster at one time.
 ///
@@ -104,7 +105,7 @@ impl Entry {
             hostname: hostname_of(member.name.as_bytes()),
             ip: member.ip()?,
             status: member.status.to_string(),
-            tags: member.tags.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+            tags: member.tags.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect_tree(),
         })
     }
 

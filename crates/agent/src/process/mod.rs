@@ -87,7 +87,8 @@ fn run_blocking(sources: &Sources, program: Option<PathBuf>) -> Result<u8, Proce
     // One thread suffices: the node is a single task, and all other tasks do little.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(ProcessError::Runtime)?;
-    let result = runtime.block_on(run_agent(sources, program, received, &log));
+    // Boxed, because each copy of this large future would leave pages of the stack in memory.
+    let result = runtime.block_on(Box::pin(run_agent(sources, program, received, &log)));
     // Does not wait for name lookups that are still running.
     runtime.shutdown_background();
 

@@ -5,6 +5,8 @@ use std::io;
 
 use socket2::Socket;
 
+use crate::support::trees::CollectTree;
+
 /// Sockets by name. A name has the server and its configured address, so a changed address gets a new socket.
 #[derive(Debug, Default)]
 pub(crate) struct KeptSockets {
@@ -16,7 +18,7 @@ pub(crate) struct KeptSockets {
 impl KeptSockets {
     /// Begins with the sockets of the previous process.
     pub(crate) fn keeping(inherited: impl IntoIterator<Item = (String, Socket)>) -> Self {
-        Self { sockets: inherited.into_iter().collect(), is_keeping: true }
+        Self { sockets: inherited.into_iter().collect_tree(), is_keeping: true }
     }
 
     pub(crate) fn is_keeping(&self) -> bool {

@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use self::subscribers::{RecordedCluster, Subscribers};
 use crate::core::catalog::LiveCatalog;
+use crate::support::trees::CollectTree;
 use crate::telemetry::Telemetry;
 use crate::templates::{Outcome, Template, TemplateError, TemplateSettings, follow};
 
@@ -83,7 +84,7 @@ impl TemplateRunner {
         checked: impl Future<Output = ()> + Send + 'static,
     ) {
         templates.retain(|template| !template.settings.to.is_empty());
-        self.set_files(templates.iter().map(|template| template.settings.to.clone()).collect());
+        self.set_files(templates.iter().map(|template| template.settings.to.clone()).collect_tree());
         if templates.is_empty() {
             return;
         }

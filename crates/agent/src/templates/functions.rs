@@ -16,6 +16,7 @@ use crate::model::locality::{Group, Locality};
 use crate::model::outages::withdrawn;
 use crate::model::selector::Selector;
 use crate::support::text::logged_name;
+use crate::support::trees::CollectTree;
 
 /// Answers a query, or returns the reason why the template cannot be rendered now.
 pub(super) type Ask = Box<dyn Fn(&Query) -> Result<Vec<Row>, String> + Send + Sync>;
@@ -225,8 +226,10 @@ fn only_local(locality: &Locality, list: &Value) -> Result<Vec<Value>, Error> {
         items.push((item, place));
     }
 
-    let in_use: BTreeMap<String, Group> =
-        passing.into_iter().map(|(service, groups)| (service, locality.first_sufficient(groups))).collect();
+    let in_use: BTreeMap<String, Group> = passing
+        .into_iter()
+        .map(|(service, groups)| (service, locality.first_sufficient(groups)))
+        .collect_tree();
     items.retain(|(_, place)| in_use.get(&place.service).is_none_or(|group| place.group <= *group));
     Ok(items.into_iter().map(|(item, _)| item).collect())
 }

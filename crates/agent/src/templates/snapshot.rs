@@ -17,6 +17,7 @@ use crate::model::selector::Selector;
 use crate::model::service::SERVICE_TAG;
 use crate::model::service::announcement::Announcement;
 use crate::model::view::{self, Entry};
+use crate::support::trees::CollectTree;
 
 /// Members, services and shared values at one time. [`Cluster::snapshot`](super::Cluster::snapshot) returns it.
 #[derive(Clone, derive_more::Debug)]
@@ -178,13 +179,13 @@ impl Values {
         match self {
             Self::Node(serf) => {
                 let values = serf.values().list(prefix).map_err(|error| error.to_string())?;
-                Ok(values.iter().map(|value| (value.key.clone(), text_of(value))).collect())
+                Ok(values.iter().map(|value| (value.key.clone(), text_of(value))).collect_tree())
             }
             Self::Unconfirmed(wait) => Err(wait.to_string()),
             Self::Copy(state) => {
                 let all = state.values.as_ref().map_err(String::clone)?;
                 let selected = all.iter().filter(|(key, _)| key.starts_with(prefix));
-                Ok(selected.map(|(key, text)| (key.clone(), text.clone())).collect())
+                Ok(selected.map(|(key, text)| (key.clone(), text.clone())).collect_tree())
             }
         }
     }
@@ -198,7 +199,7 @@ fn check_services(catalog: &Catalog) -> Result<(), String> {
 /// The announcements of all members. Errors of checks are left out, because their changes concern no template.
 pub(crate) fn list_announcements(catalog: &Catalog) -> Result<BTreeMap<String, Announcement>, String> {
     check_services(catalog)?;
-    Ok(catalog.nodes().map(|node| (node.name.clone(), node.announcement().without_errors())).collect())
+    Ok(catalog.nodes().map(|node| (node.name.clone(), node.announcement().without_errors())).collect_tree())
 }
 
 fn text_of(value: &SharedValue) -> Text {

@@ -1,6 +1,7 @@
 //! `serf history`: lists the latest changes of members, services, checks and drains.
 
 use chrono::DateTime;
+use serfdom_agent::command_line::CollectTree;
 use serfdom_agent::members::HistoryDocument;
 use serfdom_client::message::{HistoryEntry, HistoryResponse, MemberState};
 
@@ -85,7 +86,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 /// Keeps the entries of the service with this name or ID. A note explains an empty result.
 fn select_service(history: &mut HistoryResponse, service: &str) {
     let names = history.entries.iter().filter_map(|entry| entry.service.as_ref());
-    let names: BTreeSet<String> = names.map(Text::to_string).collect();
+    let names: BTreeSet<String> = names.map(Text::to_string).collect_tree();
 
     let has_name = |name: &Text| name.as_bytes().eq_ignore_ascii_case(service.as_bytes());
     history.entries.retain(|entry| entry.service.iter().chain(&entry.service_id).any(has_name));

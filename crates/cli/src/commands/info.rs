@@ -1,6 +1,7 @@
 //! `serf info`: prints the state and statistics of the agent.
 
 use serfdom_agent::WARNINGS_SECTION;
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::message::StatsResponse;
 
 use super::*;
@@ -41,9 +42,9 @@ pub(super) fn warn(text: &str) {
 
 fn text(stats: &StatsResponse, out: &Output) -> Vec<u8> {
     let mut text = Vec::new();
-    for (name, section) in BTreeMap::from_iter(stats.to_vec()) {
+    for (name, section) in stats.to_vec().collect_tree::<BTreeMap<_, _>>() {
         text.extend([&*out.escape(name), b":\n"].concat());
-        for (key, value) in BTreeMap::from_iter(section.to_vec()) {
+        for (key, value) in section.to_vec().collect_tree::<BTreeMap<_, _>>() {
             text.extend([b"\t", &*out.escape(key), b" = ", &out.escape(value), b"\n"].concat());
         }
     }
@@ -52,7 +53,10 @@ fn text(stats: &StatsResponse, out: &Output) -> Vec<u8> {
 
 fn document(stats: &StatsResponse) -> BTreeMap<String, BTreeMap<String, String>> {
     let texts = |(key, value): &(Text, Text)| (key.to_string(), value.to_string());
-    stats.iter().map(|(name, section)| (name.to_string(), section.iter().map(texts).collect())).collect()
+    stats
+        .iter()
+        .map(|(name, section)| (name.to_string(), section.iter().map(texts).collect_tree()))
+        .collect_tree()
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! `serf inventory`: prints the members as a dynamic inventory for Ansible.
 
 use serfdom_agent::catalog::{Entry, Outages, identifier};
+use serfdom_agent::command_line::CollectTree;
 use serfdom_agent::command_line::to_string_pretty;
 use serfdom_client::message::Status;
 use serfdom_client::remote::CallError;
@@ -39,7 +40,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     require_complete(&catalog)?;
     let instances = request_instances(&agent).await?;
 
-    let service_groups: BTreeSet<_> = instances.values().flatten().map(service_group).collect();
+    let service_groups: BTreeSet<_> = instances.values().flatten().map(service_group).collect_tree();
     for entry in catalog.entries.iter_mut().filter(|entry| is_reserved(&entry.hostname, &service_groups)) {
         entry.hostname += ".node";
     }
@@ -109,13 +110,13 @@ fn tag_groups<'a>(hosts: &[Host<'a>], outages: &Outages) -> Groups<'a> {
     for (name, mut group) in members {
         let withdrawn = outages.withdrawn(group.values().copied());
         group.retain(|_, name| !withdrawn.contains(name));
-        groups.insert(name, group.into_keys().collect());
+        groups.insert(name, group.into_keys().collect_tree());
     }
     groups
 }
 
 fn inventory(hosts: &[Host<'_>], groups: &Groups<'_>) -> Value {
-    let listed: BTreeSet<_> = groups.values().flatten().copied().collect();
+    let listed: BTreeSet<_> = groups.values().flatten().copied().collect_tree();
     let hosts = hosts.iter().filter(|host| listed.contains(host.entry.hostname.as_str()));
     let variables: Value = hosts.map(|host| (&host.entry.hostname, host.variables())).collect();
 

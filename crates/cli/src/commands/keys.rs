@@ -2,6 +2,7 @@
 
 pub(super) mod rotate;
 
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::message::{KeyResponse, Status};
 
 use super::*;
@@ -146,7 +147,7 @@ fn print(
         out.report("", &document(action, &report, error.as_ref()));
         return exit_code(error.is_none());
     }
-    let messages = BTreeSet::from_iter(report.messages.iter().flatten());
+    let messages: BTreeSet<_> = report.messages.iter().flatten().collect_tree();
     if let Some(error) = error {
         let row = |(node, message): &(Text, Text)| vec!["failed:".into(), node.into(), message.into()];
         if !messages.is_empty() {
@@ -157,7 +158,8 @@ fn print(
     }
     out.line(format!("==> {success}"));
     if action == "list" {
-        let rows = BTreeSet::from_iter(report.keys.iter().flatten()).into_iter().map(|(key, count)| {
+        let keys: BTreeSet<_> = report.keys.iter().flatten().collect_tree();
+        let rows = keys.into_iter().map(|(key, count)| {
             // If some nodes lack a key, it should be installed again or removed.
             let style = if *count == report.num_nodes { Style::Green } else { Style::Yellow };
             vec![key.into(), Cell(format!("[{count}/{}]", report.num_nodes).into(), style)]
@@ -177,8 +179,8 @@ fn document(action: &str, report: &KeyResponse, error: Option<&Text>) -> Value {
     json!({
         "action": action,
         "error": error.map(Text::to_string),
-        "keys": (action == "list").then(|| BTreeMap::from_iter(keys)),
-        "messages": BTreeMap::from_iter(messages),
+        "keys": (action == "list").then(|| keys.collect_tree::<BTreeMap<_, _>>()),
+        "messages": messages.collect_tree::<BTreeMap<_, _>>(),
         "nodes": report.num_nodes,
         "responses": report.num_resp,
         "errors": report.num_err,

@@ -1,5 +1,6 @@
 //! `serf reachability`: tests whether all live members acknowledge a query.
 
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::message::Status;
 
 use super::*;
@@ -45,7 +46,8 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
 async fn test(agent: &Client, verbose: bool, out: &mut Output) -> Result {
     let members = agent.members().await.map_err(failed("Error getting members"))?;
-    let live = members.iter().filter(|it| it.status() == Status::Alive).map(|it| it.name.clone()).collect();
+    let live =
+        members.iter().filter(|it| it.status() == Status::Alive).map(|it| it.name.clone()).collect_tree();
     let mut result = TestResult { members: members.len(), live, ..TestResult::default() };
     out.line_unless_json(format!("Total members: {}, live members: {}", members.len(), result.live.len()));
 

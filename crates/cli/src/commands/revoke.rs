@@ -1,6 +1,7 @@
 //! `serf revoke`: ends the rights of an invitation, and replaces the gossip key without its holder.
 
 use serfdom::proto::serf::trust::covers_name;
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::remote::keys::{Options, Progress};
 use serfdom_client::remote::trust::{Added, Invitation, Member as Listed, Status};
 
@@ -181,7 +182,7 @@ async fn replace_key(
 
     let mut options = Options::default();
     options.is_direct = true;
-    options.excluded = status.unverified.iter().map(|member| member.name.clone()).collect();
+    options.excluded = status.unverified.iter().map(|member| member.name.clone()).collect_tree();
     options.excluded.extend(status.excluded.iter().cloned());
 
     let progress: Progress = rotate::follow(&admin.agent, &options, out).await.map_err(text)?;

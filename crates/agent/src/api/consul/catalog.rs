@@ -11,6 +11,7 @@ use super::objects::{FlatEntry, NodeObject, ServiceObject};
 use super::selection::View;
 use crate::model::instance::Instance;
 use crate::model::node::Node;
+use crate::support::trees::CollectTree;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -71,5 +72,5 @@ pub(super) fn node_services(view: &View<'_>, name: &str) -> ApiResult<Answer> {
 
 fn services_of<'a>(node: &'a Node, filter: &Filter) -> BTreeMap<&'a str, ServiceObject<'a>> {
     let services = node.services.iter().map(|it| (it.id.as_str(), ServiceObject::new(it)));
-    services.filter(|(_, object)| filter.matches(|| object)).collect()
+    services.filter(|(_, object)| filter.matches(|| object)).collect_tree()
 }

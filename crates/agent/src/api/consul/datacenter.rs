@@ -7,6 +7,7 @@ use serfdom::Status;
 
 use crate::model::catalog::Catalog;
 use crate::model::node::Node;
+use crate::support::trees::CollectTree;
 
 /// The members that one request reads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -68,7 +69,7 @@ pub(super) fn name_of(own: &Datacenter, catalog: &Catalog, node: &Node) -> Strin
 /// The own datacenter, and then the others by name. A site whose members have all left is not among them.
 pub(super) fn names(own: &Datacenter, catalog: &Catalog) -> Vec<String> {
     let listed = catalog.nodes().filter(|node| node.status != Status::Left);
-    let mut others: BTreeSet<_> = listed.map(|node| name_of(own, catalog, node)).collect();
+    let mut others: BTreeSet<_> = listed.map(|node| name_of(own, catalog, node)).collect_tree();
     others.remove(own.name());
 
     let mut names = vec![own.name().to_owned()];

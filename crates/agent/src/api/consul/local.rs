@@ -19,6 +19,7 @@ use crate::config::consul::status::ConsulStatus;
 use crate::core::local::error::RegistryError;
 use crate::model::node::Node;
 use crate::model::service::Service;
+use crate::support::trees::CollectTree;
 
 pub(super) fn routes() -> Router {
     Router::new()
@@ -33,7 +34,8 @@ async fn list_services(cx: Context) -> ApiResult {
     let node = local_node(&cx)?;
     let services = node.services.iter().map(|service| (service.id.as_str(), ServiceObject::local(service)));
     let filter = Filter::of(&cx, shapes::SERVICE)?;
-    Ok(cx.json(&BTreeMap::from_iter(services.filter(|(_, object)| filter.matches(|| object)))))
+    let by_id: BTreeMap<_, _> = services.filter(|(_, object)| filter.matches(|| object)).collect_tree();
+    Ok(cx.json(&by_id))
 }
 
 async fn list_checks(cx: Context) -> ApiResult {
@@ -44,7 +46,7 @@ async fn list_checks(cx: Context) -> ApiResult {
     }
 
     let checks = Filter::of(&cx, shapes::CHECK)?.select(checks);
-    let by_id: BTreeMap<&str, _> = checks.iter().map(|check| (&*check.check_id, check)).collect();
+    let by_id: BTreeMap<&str, _> = checks.iter().map(|check| (&*check.check_id, check)).collect_tree();
     Ok(cx.json(&by_id))
 }
 

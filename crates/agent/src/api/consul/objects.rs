@@ -18,6 +18,7 @@ use crate::model::selection::Errors;
 use crate::model::service::details::{NamedPort, ServiceLocality};
 use crate::model::service::{CheckResult, Service};
 use crate::model::text_map::TextMap;
+use crate::support::trees::CollectTree;
 
 /// The ID of the check that stands for the drain of a node.
 pub(super) const NODE_MAINTENANCE: &str = "_node_maintenance";
@@ -215,7 +216,7 @@ impl<'a> ServiceObject<'a> {
             service: &service.name,
             tags: &service.tags,
             address: service.address_text(),
-            tagged_addresses: addresses.collect(),
+            tagged_addresses: addresses.collect_tree(),
             meta: &service.meta,
             port: service.port,
             ports: &details.ports,

@@ -12,6 +12,7 @@ use super::zone::{LOCAL, NAME_SERVER, Zone};
 use crate::model::locality::Group;
 use crate::model::names::is_label;
 use crate::model::service::SERVICE_TAG;
+use crate::support::trees::CollectTree;
 
 /// What a name stands for.
 pub(super) enum Lookup<'a> {
@@ -95,7 +96,7 @@ fn lookup_reverse<'a>(zone: &Zone, labels: &[&str]) -> Result<Lookup<'a>, OptRco
 fn services_at(zone: &Zone, ip: IpAddr) -> Vec<Name<Vec<u8>>> {
     let hosts = zone.indexes.by_address.get(&address_label(ip));
     let names: BTreeSet<_> =
-        hosts.iter().filter_map(|&id| Some(zone.host(id).service()?.lower_name())).collect();
+        hosts.iter().filter_map(|&id| Some(zone.host(id).service()?.lower_name())).collect_tree();
 
     let labels = names.iter().filter(|name| is_label(name));
     labels.filter_map(|label| format!("{label}.{SERVICE_TAG}.{}", zone.domain.apex).parse().ok()).collect()

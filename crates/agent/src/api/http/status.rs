@@ -14,6 +14,7 @@ use super::parameters::NoParameters;
 use crate::core::info::Scripts;
 use crate::core::summary::Summary;
 use crate::support::text::lossy;
+use crate::support::trees::CollectTree;
 
 /// The names and values of each section.
 pub(super) type Info = BTreeMap<String, BTreeMap<String, String>>;
@@ -32,7 +33,7 @@ pub(super) fn info_document(cx: &Context) -> Info {
     // Without a token, every client can read this.
     for section in cx.core().info(Scripts::WithoutArguments) {
         let values = section.values.iter().map(|(key, value)| (lossy(key), lossy(value)));
-        info.insert(section.name.to_owned(), values.collect());
+        info.insert(section.name.to_owned(), values.collect_tree());
     }
     info
 }

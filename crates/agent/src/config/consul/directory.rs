@@ -20,6 +20,7 @@ use crate::config::collector::Collector;
 use crate::config::diagnostic::{Kind, Location};
 use crate::support::files::{self, FileError};
 use crate::support::text::logged_name;
+use crate::support::trees::CollectTree;
 
 const KEY: &str = "consul_config_dir";
 
@@ -225,7 +226,7 @@ impl Reader<'_> {
         let checks = last_of_each_id(self.collector, "check", self.checks, |it| &it.check.id);
 
         let mut lists: BTreeMap<_, _> =
-            services.iter_mut().map(|(_, it)| (it.id.as_str(), &mut it.checks)).collect();
+            services.iter_mut().map(|(_, it)| (it.id.as_str(), &mut it.checks)).collect_tree();
         let mut node_checks = Vec::new();
         for (location, OwnedCheck { service, check }) in checks {
             let Some(service) = service else {

@@ -12,6 +12,7 @@ use crate::config::interface::{self, Interface};
 use crate::config::settings::Settings;
 use crate::model::names::mdns_service_name;
 use crate::support::text::list;
+use crate::support::trees::CollectTree;
 
 /// The interface to bind to. `None` if it is not set, or does not exist.
 pub(super) fn gossip_interface(collector: &mut Collector, settings: &Settings) -> Option<Interface> {
@@ -27,7 +28,7 @@ fn find_interface(collector: &mut Collector, key: &str, description: &str, name:
         Ok(interface) => Some(interface),
         Err(error) => {
             let entries = if_addrs::get_if_addrs().unwrap_or_default();
-            let names: BTreeSet<_> = entries.into_iter().map(|entry| entry.name).collect();
+            let names: BTreeSet<_> = entries.into_iter().map(|entry| entry.name).collect_tree();
             let remedy = format!("this machine has {}", list(names));
             collector.reject(key, format!("Invalid {description}: {error}"), &remedy);
             None

@@ -20,6 +20,7 @@ use crate::config::service::admission::{
 };
 use crate::config::service::{Definition, Written};
 use crate::support::text::printable;
+use crate::support::trees::CollectTree;
 
 /// Where a service or a check of the node is written.
 enum Place {
@@ -39,7 +40,7 @@ pub(super) fn evaluate(
     let files = if consul_dir.is_empty() {
         directory::Definitions::default()
     } else {
-        let ids = written.iter().map(|(_, service)| service.id()).collect();
+        let ids = written.iter().map(|(_, service)| service.id()).collect_tree();
         directory::read(collector, Path::new(&consul_dir), &ids)
     };
     for (location, service) in files.services {

@@ -13,6 +13,7 @@ use crate::config::diagnostic::{Kind, Location};
 use crate::config::keys;
 use crate::config::normalize::texts;
 use crate::support::files::{FileError, directory_of};
+use crate::support::trees::CollectTree;
 
 /// Extensions that are made for settings.
 const FORMATS: [&str; 8] = ["json", "jsonc", "json5", "jsn", "yaml", "yml", "toml", "hcl"];
@@ -72,7 +73,7 @@ impl SkippedFiles {
         let values = Value::Object(collector.values().with_defaults());
         let named = texts(&values).into_iter().map(Path::new);
         let given = given.iter().map(PathBuf::as_path);
-        let used: BTreeSet<_> = named.chain(given).filter_map(Path::file_name).collect();
+        let used: BTreeSet<_> = named.chain(given).filter_map(Path::file_name).collect_tree();
 
         let consul_dir = fs::canonicalize(collector.values().get::<String>("consul_config_dir")).ok();
 

@@ -30,6 +30,7 @@ use crate::model::service::Service;
 use crate::model::service::announcement::Announcement;
 use crate::model::service::placement::Layout;
 use crate::model::tokens::Token;
+use crate::support::trees::CollectTree;
 
 /// Longest wait of a handover for the earlier changes. A disk that hangs must not prevent a restart.
 const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -119,7 +120,7 @@ impl LocalNode {
 
     /// Drains the node, with a reason for all members. It may be empty.
     pub(crate) async fn drain_node(&self, reason: &str) -> Result<Changed, TagsError> {
-        let set = Tags::from([(DRAINED_TAG.to_owned(), DRAINED.to_owned())]);
+        let set: Tags = [(DRAINED_TAG.to_owned(), DRAINED.to_owned())].collect_tree();
         self.request_tags(TagChange { delete: Vec::new(), set, drain_reason: Some(reason.to_owned()) }).await
     }
 

@@ -13,6 +13,7 @@ use crate::checks::state::{State, log_result};
 use crate::history::History;
 use crate::model::names::stable_hash;
 use crate::model::service::CheckResult;
+use crate::support::trees::CollectTree;
 use crate::telemetry::Telemetry;
 
 /// Minimum time between two changes of the tag. Each change is gossiped to all members.
@@ -48,7 +49,10 @@ impl NodeChecks {
         }
 
         Self {
-            states: checks.iter().map(|check| (check.name.clone(), State::without_result(true))).collect(),
+            states: checks
+                .iter()
+                .map(|check| (check.name.clone(), State::without_result(true)))
+                .collect_tree(),
             next_attempts: BTreeMap::new(),
             tag: String::new(),
             next_tag_change: None,
@@ -90,7 +94,7 @@ impl NodeChecks {
         // Until its first result, a new check leaves the node as it is: in service or not.
         let new = State::without_result(!self.failing().is_empty());
         let state_of = |check: &Check| self.states.get(&check.name).unwrap_or(&new).clone();
-        self.states = checks.iter().map(|check| (check.name.clone(), state_of(check))).collect();
+        self.states = checks.iter().map(|check| (check.name.clone(), state_of(check))).collect_tree();
 
         let is_kept = |name: &str| self.states.contains_key(name);
         self.telemetry.count(|agent| agent.checks.retain(|name, _| is_kept(name)));

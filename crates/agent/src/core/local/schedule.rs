@@ -6,6 +6,7 @@ use std::mem;
 use tokio::time::Instant;
 
 use super::actions::Target;
+use crate::support::trees::CollectTree;
 
 /// The writes of the targets that this node has. A request for another target has no effect.
 pub(super) struct Schedule(BTreeMap<Target, Writes>);
@@ -38,7 +39,7 @@ pub(super) struct Ended {
 impl Schedule {
     pub(super) fn new(files: impl IntoIterator<Item = Target>) -> Self {
         let targets = files.into_iter().chain([Target::MemberState, Target::Tags]);
-        Self(targets.map(|target| (target, Writes::default())).collect())
+        Self(targets.map(|target| (target, Writes::default())).collect_tree())
     }
 
     pub(super) fn has(&self, target: Target) -> bool {

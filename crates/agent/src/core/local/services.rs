@@ -31,6 +31,7 @@ use crate::config::service::{Definition, NODE_ID, Written, owner_name};
 use crate::model::service::{CheckResult, CheckStatus, Service, shell_word};
 use crate::model::tokens::{Need, Refusal, Right, Token};
 use crate::support::text::logged_name;
+use crate::support::trees::CollectTree;
 use crate::telemetry::Telemetry;
 
 /// The services, and the rules for their changes. It logs and counts each change.
@@ -160,7 +161,7 @@ impl Services {
         &'a self,
         configured: &'a [Definition],
     ) -> impl Iterator<Item = &'a Definition> {
-        let taken: BTreeSet<&str> = configured.iter().map(Definition::id).collect();
+        let taken: BTreeSet<&str> = configured.iter().map(Definition::id).collect_tree();
         let registered = self.entries.iter().filter(|entry| entry.is_registered());
         registered.map(|entry| &entry.definition).filter(move |kept| !taken.contains(kept.id()))
     }
@@ -189,7 +190,7 @@ impl Services {
 
     /// Replaces the configured services. One of them replaces a registered service with its ID.
     pub(super) fn configure(&mut self, definitions: Vec<Definition>, now: Instant) {
-        let listed: BTreeSet<&str> = definitions.iter().map(Definition::id).collect();
+        let listed: BTreeSet<&str> = definitions.iter().map(Definition::id).collect_tree();
         for id in self.ids(|entry| !entry.is_registered() && !listed.contains(entry.definition.id())) {
             self.remove(&id);
             if id != NODE_ID {

@@ -49,6 +49,7 @@ use crate::model::catalog::Catalog;
 use crate::model::service::CheckResult;
 use crate::model::service::announcement::{Announcement, Records, node_records, service_record};
 use crate::model::service::placement::{Layout, PartChange, place_first};
+use crate::support::trees::CollectTree;
 use crate::telemetry::Telemetry;
 
 /// The delay of a change of only an error's text, which is gossiped to all members, and of a write that has failed.
@@ -514,7 +515,7 @@ impl Local {
 
     fn take_unsaved(&mut self) -> Stored {
         let services = self.unsaved.begin_write().iter().map(|id| (id.clone(), self.services.stored(id)));
-        Stored { services: services.collect(), node_drain_reason: self.drain_reason.clone() }
+        Stored { services: services.collect_tree(), node_drain_reason: self.drain_reason.clone() }
     }
 
     fn take_unannounced(&mut self) -> Records {

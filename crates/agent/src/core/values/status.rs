@@ -7,6 +7,7 @@ use serfdom_client::remote::values::Status;
 
 use crate::support::text::lossy;
 use crate::support::time_text::rfc3339;
+use crate::support::trees::CollectTree;
 
 pub(super) fn status_of(serf: &Serf) -> Status {
     let node = serf.values().status();
@@ -30,7 +31,7 @@ pub(super) fn status_of(serf: &Serf) -> Status {
     status.obstacle = node.obstacle.map(|obstacle| obstacle.to_string());
 
     status.wrong_clocks =
-        node.wrong_clocks.iter().map(|(name, seconds)| (lossy(name.as_bytes()), *seconds)).collect();
+        node.wrong_clocks.iter().map(|(name, seconds)| (lossy(name.as_bytes()), *seconds)).collect_tree();
     status.dropped = node.dropped;
     status.data_dir_problems = serf.data_dir_problems();
     status

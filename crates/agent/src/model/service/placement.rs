@@ -14,6 +14,7 @@ use serfdom::MemberState;
 use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
 
 use super::announcement::{CHECKS_KEY, Records, is_record, part_of, without_texts};
+use crate::support::trees::CollectTree;
 
 /// The number of a part, a key, and its new value.
 pub(crate) type PartChange = (u8, String, Option<Vec<u8>>);
@@ -35,7 +36,7 @@ impl Layout {
         if !is_split(state) {
             return Self::default();
         }
-        Self { is_split: true, copies: state.iter().map(|(key, _)| key.to_owned()).collect() }
+        Self { is_split: true, copies: state.iter().map(|(key, _)| key.to_owned()).collect_tree() }
     }
 }
 
@@ -125,7 +126,7 @@ struct Draft<'a> {
 impl<'a> Draft<'a> {
     fn of(state: &'a MemberState, number: u8) -> Self {
         let pairs = state.part(number).into_iter().flat_map(MemberState::iter);
-        let records: BTreeMap<_, _> = pairs.map(|(key, record)| (key, Cow::Borrowed(record))).collect();
+        let records: BTreeMap<_, _> = pairs.map(|(key, record)| (key, Cow::Borrowed(record))).collect_tree();
         let bytes = records.iter().map(|(key, record)| key.len() + record.len()).sum();
         Self { number, records, bytes, replaced: BTreeMap::new() }
     }

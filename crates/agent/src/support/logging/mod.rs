@@ -67,7 +67,8 @@ struct State {
     /// Text that is held back from the console. `None` after the release.
     held: Option<VecDeque<String>>,
     recent: Recent<Line>,
-    watchers: broadcast::Sender<Line>,
+    /// `None` until the first watcher, because the queue takes its memory at once.
+    watchers: Option<broadcast::Sender<Line>>,
     /// The lowest level that a watcher gets. Lines below it do not fill the queues of the watchers.
     watched: Option<Level>,
 }
@@ -82,7 +83,7 @@ impl Log {
             timestamps: Timestamps::default(),
             held: Some(VecDeque::new()),
             recent: Recent::new(),
-            watchers: broadcast::Sender::new(WATCHER_QUEUE_MAX),
+            watchers: None,
             watched: None,
         };
         Self(Arc::new(Mutex::new(state)))
@@ -115,14 +116,15 @@ impl Log {
 
     /// Watches the log from this level up. The watcher gets the recent lines first, then each new one.
     pub(crate) fn watch(&self, level: Level) -> Watch {
-        let mut state = self.state();
-        if state.watchers.receiver_count() == 0 {
+        let state = &mut *self.state();
+        let watchers = state.watchers.get_or_insert_with(|| broadcast::Sender::new(WATCHER_QUEUE_MAX));
+        if watchers.receiver_count() == 0 {
             state.watched = None;
         }
         state.watched = state.watched.max(Some(level));
 
         let backlog = state.recent.lines().filter(|line| line.level <= level).cloned().collect();
-        Watch { level, backlog, lines: state.watchers.subscribe(), dropped: 0 }
+        Watch { level, backlog, lines: watchers.subscribe(), dropped: 0 }
     }
 
     /// Locks the log. After a panic elsewhere, a line is incomplete at worst, so poisoning is ignored.
@@ -158,9 +160,11 @@ impl Log {
 
         let is_routine = level > Level::Warn && SERVERS.contains(&subsystem);
         state.recent.push(line.clone(), is_routine);
-        if Some(level) <= state.watched {
+        if let Some(watchers) = &state.watchers
+            && Some(level) <= state.watched
+        {
             // An error means that all watchers are gone.
-            let _ = state.watchers.send(line);
+            let _ = watchers.send(line);
         }
     }
 }

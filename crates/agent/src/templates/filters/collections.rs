@@ -6,6 +6,7 @@ use minijinja::value::{Kwargs, Rest, ValueKind, ValueOrKwargs, from_args};
 use minijinja::{Error, ErrorKind, Value};
 
 use super::invalid;
+use crate::support::trees::CollectTree;
 
 pub(super) fn is_list(value: &Value) -> bool {
     matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable)
@@ -114,12 +115,12 @@ pub(super) fn union(first: &Value, second: &Value) -> Result<Vec<Value>, Error> 
 }
 
 pub(super) fn intersect(first: &Value, second: &Value) -> Result<Vec<Value>, Error> {
-    let second = BTreeSet::from_iter(items(second)?);
+    let second: BTreeSet<_> = items(second)?.collect_tree();
     Ok(unique(items(first)?.into_iter().filter(|item| second.contains(item))))
 }
 
 pub(super) fn difference(first: &Value, second: &Value) -> Result<Vec<Value>, Error> {
-    let second = BTreeSet::from_iter(items(second)?);
+    let second: BTreeSet<_> = items(second)?.collect_tree();
     Ok(unique(items(first)?.into_iter().filter(|item| !second.contains(item))))
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Deserializer};
+use serfdom_agent::command_line::CollectTree;
 
 pub(super) const SIGKILL: u8 = 9;
 const SIGTERM: u8 = 15;
@@ -121,12 +122,12 @@ impl Container {
     pub(super) fn ports(&self) -> BTreeMap<Port, &[Binding]> {
         if self.has_host_network() {
             let exposed = self.config.exposed_ports.keys().filter_map(|port| Port::parse(port));
-            return exposed.map(|port| (port, [].as_slice())).collect();
+            return exposed.map(|port| (port, [].as_slice())).collect_tree();
         }
 
         let all = self.network_settings.ports.iter();
         let published = all.filter_map(|(port, bindings)| Some((Port::parse(port)?, bindings.as_deref()?)));
-        published.filter(|(_, bindings)| !bindings.is_empty()).collect()
+        published.filter(|(_, bindings)| !bindings.is_empty()).collect_tree()
     }
 }
 

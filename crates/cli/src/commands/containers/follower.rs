@@ -9,6 +9,7 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use serfdom_agent::command_line::CollectTree;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -174,7 +175,7 @@ impl<'a> Session<'a> {
         self.list_after(LIST_INTERVAL, Scope::Started);
         self.inventory.send_modify(|inventory| inventory.forget_old_signals(Utc::now()));
 
-        let mut ids = BTreeSet::from_iter(listed);
+        let mut ids: BTreeSet<_> = listed.collect_tree();
         ids.extend(self.inventory.borrow().entries().map(|entry| entry.id.to_owned()));
         for id in &ids {
             self.inspect_after(Duration::ZERO, id.clone());
@@ -190,9 +191,9 @@ impl<'a> Session<'a> {
 
         let inventory = self.inventory.borrow();
         let ready = inventory.entries().filter(|entry| entry.state == State::Ready);
-        let ready: BTreeSet<_> = ready.map(|entry| entry.id.to_owned()).collect();
+        let ready: BTreeSet<_> = ready.map(|entry| entry.id.to_owned()).collect_tree();
 
-        for id in ready.symmetric_difference(&BTreeSet::from_iter(listed)) {
+        for id in ready.symmetric_difference(&listed.collect_tree()) {
             self.inspect_after(Duration::ZERO, id.clone());
         }
     }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::remote::services::ServiceSettings;
 
 use super::attributes::{Attributes, apply, check_options};
@@ -139,9 +140,9 @@ impl<'a> Parser<'a> {
             return Ok([port].into());
         }
 
-        let mut ports: BTreeSet<_> = self.ports.keys().copied().collect();
+        let mut ports: BTreeSet<_> = self.ports.keys().copied().collect_tree();
         if self.attributes.is_empty() {
-            ports = self.traefik_port()?.or_else(|| ports.pop_first()).into_iter().collect();
+            ports = self.traefik_port()?.or_else(|| ports.pop_first()).into_iter().collect_tree();
         } else if self.container.has_host_network() || ports.is_empty() {
             let named = self.attributes.keys().flatten().map(|&number| Port { number, is_udp: false });
             ports.extend(named.filter(|&port| !self.ports.contains_key(&Port { is_udp: true, ..port })));

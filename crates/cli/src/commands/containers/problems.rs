@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use serfdom_agent::command_line::CollectTree;
+
 use crate::output::{escape_control, log_error};
 
 /// The problems that are in the log, and have not ended.
@@ -11,7 +13,7 @@ pub(super) struct Problems(BTreeSet<String>);
 impl Problems {
     /// Replaces the problems, and logs the new ones.
     pub(super) fn set(&mut self, current: impl IntoIterator<Item = String>) {
-        let current = BTreeSet::from_iter(current);
+        let current: BTreeSet<_> = current.collect_tree();
         for problem in current.difference(&self.0) {
             log_error(&escape_control(problem));
         }

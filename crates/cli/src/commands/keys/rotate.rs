@@ -1,6 +1,7 @@
 //! `serf keys -rotate`: starts a rotation in the agent, and shows its progress.
 
 use serde_json::{Value, json};
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::Client;
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::keys::{self, Options, Progress, Recipient, Step};
@@ -55,7 +56,7 @@ fn options(flags: &Flags) -> Result<Options> {
     }
 
     let mut options = Options::default();
-    options.excluded = flags.list(&["exclude"]).into_iter().collect();
+    options.excluded = flags.list(&["exclude"]).into_iter().collect_tree();
     options.assume_keyring_files = flags.is_on("assume-keyring-files");
     if options.excluded.contains("") {
         return Err(Failure::Usage("-exclude needs the name of a member.".into()));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use serfdom_agent::command_line::CollectTree;
 use serfdom_agent::command_line::nearest;
 use serfdom_client::message::{Member, MembersFilteredRequest};
 use serfdom_client::remote::health::HealthStatus;
@@ -82,10 +83,10 @@ pub(super) fn mismatch_note(filter: &MembersFilteredRequest, members: &[Member])
 
 fn tag_note(key: &str, value: &str, members: &[Member]) -> Option<String> {
     let values: BTreeSet<_> =
-        members.iter().filter_map(|member| member.tags.get(key)).map(ToString::to_string).collect();
+        members.iter().filter_map(|member| member.tags.get(key)).map(ToString::to_string).collect_tree();
     if values.is_empty() {
         let tags = members.iter().flat_map(|member| member.tags.iter());
-        let keys: BTreeSet<_> = tags.map(|(key, _)| key.to_string()).collect();
+        let keys: BTreeSet<_> = tags.map(|(key, _)| key.to_string()).collect_tree();
         let hint =
             nearest(key, keys.iter().map(String::as_str)).map(|meant| format!(" Did you mean '{meant}'?"));
         return Some(format!("no member has the tag '{key}'.{}", hint.unwrap_or_default()));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::message::{Condition, Member, MembersFilteredRequest, Status};
 use serfdom_client::remote::health::{self, HealthItem};
 use serfdom_client::remote::{CallError, maintenance};
@@ -46,7 +47,7 @@ impl Listing {
 
         let mut response = agent.conditions(filter).await?;
         response.members.sort_by(|one, other| one.name.cmp(&other.name));
-        let conditions = response.conditions.iter().cloned().collect();
+        let conditions = response.conditions.iter().cloned().collect_tree();
         let mut listing = Self { members: response.members, conditions, ..Self::default() };
 
         listing.add_items(agent).await?;
@@ -86,8 +87,11 @@ impl Listing {
             Err(_) => return Ok(()),
         };
 
-        self.versions =
-            self.members.iter().filter_map(|member| all.remove_entry(&member.name.to_string())).collect();
+        self.versions = self
+            .members
+            .iter()
+            .filter_map(|member| all.remove_entry(&member.name.to_string()))
+            .collect_tree();
         Ok(())
     }
 

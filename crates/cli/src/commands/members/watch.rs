@@ -1,5 +1,6 @@
 //! `serf members -watch`: prints the list again after each change.
 
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::Records;
 
 use super::*;
@@ -30,7 +31,7 @@ fn problems(listing: &Listing) -> BTreeSet<Problem> {
         let word = state.problem()?.to_string();
         Some(Problem { name: state.member.name.clone(), word, reason: state.reason() })
     };
-    listing.states().filter_map(problem).collect()
+    listing.states().filter_map(problem).collect_tree()
 }
 
 /// Prints the members now and after each change, until writing fails or the agent disconnects.

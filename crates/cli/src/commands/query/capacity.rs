@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::message::Status;
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::health::HealthStatus;
@@ -129,7 +130,7 @@ impl Capacity {
     /// An agent that is cut off lists its silent members as failed, but still reports their instances as passing.
     pub(super) fn require_alive(&mut self, listed: &[Member]) {
         let alive = listed.iter().filter(|member| member.status() == Status::Alive);
-        let alive: BTreeSet<_> = alive.map(|member| member.name.to_string()).collect();
+        let alive: BTreeSet<_> = alive.map(|member| member.name.to_string()).collect_tree();
 
         for (name, reason) in self.groups.values_mut().flatten() {
             if reason.is_none() && !alive.contains(name) {
@@ -188,7 +189,7 @@ impl Capacity {
 
     /// The members to test next. It is empty when each `protected` group that loses a member keeps a tested one.
     pub(super) fn untested_replacements(&self, batch: &[Text], protected: &BTreeSet<Group>) -> Vec<String> {
-        let batch: BTreeSet<_> = batch.iter().map(Text::to_string).collect();
+        let batch: BTreeSet<_> = batch.iter().map(Text::to_string).collect_tree();
 
         let mut untested = Vec::new();
         for (group, members) in &self.groups {

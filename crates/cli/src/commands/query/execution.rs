@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use futures_util::future::join_all;
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::remote::queries::{self, Availability, HandlerResult, MemberError, Progress, Watch};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -76,7 +77,7 @@ impl<'a> Execution<'a> {
             Some((node.clone(), watch.ok()?.ok()?.ok()?))
         };
         let mut watches: BTreeMap<_, _> =
-            join_all(nodes.iter().map(open)).await.into_iter().flatten().collect();
+            join_all(nodes.iter().map(open)).await.into_iter().flatten().collect_tree();
 
         let query = QueryRequest { request_ack: true, ..query.clone() };
         let names = if addressing == Addressing::Names { Some(nodes) } else { None };
@@ -239,7 +240,8 @@ async fn follow_failures(agent: &Client, received: &watch::Sender<Received>) -> 
 
         let filter = MembersFilteredRequest { status: "(?:failed|left)".into(), ..Default::default() };
         if let Ok(members) = agent.members_filtered(filter).await {
-            received.send_modify(|received| received.gone = members.into_iter().map(|it| it.name).collect());
+            received
+                .send_modify(|received| received.gone = members.into_iter().map(|it| it.name).collect_tree());
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Chooses the nodes of the next batch from the current state of the cluster.
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::health::{HealthStatus, Verdict};
 use serfdom_client::remote::queries::{self, Availability, MemberError, MemberResult};
@@ -114,7 +115,8 @@ impl Planner<'_> {
     }
 
     fn choose(&self, remaining: &[Text], alive: &[Member], mut capacity: Capacity) -> Result<Batch, Outage> {
-        let alive: BTreeMap<&Text, &Member> = alive.iter().map(|member| (&member.name, member)).collect();
+        let alive: BTreeMap<&Text, &Member> =
+            alive.iter().map(|member| (&member.name, member)).collect_tree();
         let skip_reason = |node: &Text| match alive.get(node) {
             _ if self.query.filter_nodes.is_some() => None,
             None => Some("the member is not alive, or no longer matches"),

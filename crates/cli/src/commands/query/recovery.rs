@@ -1,5 +1,6 @@
 //! Waits until the members that were in service before a batch are in service again.
 
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::queries::{self, Availability, MemberError};
 use tokio::sync::Mutex;
@@ -101,7 +102,7 @@ impl<'a> Recovery<'a> {
     /// Waits for all members of a listing, and then updates it. A drain or a leave is the decision of an operator, and
     /// does not count.
     pub(super) async fn of_all(&self, before: &mut Listing) -> Result<(), OutOfService> {
-        let names = before.keys().cloned().collect();
+        let names = before.keys().cloned().collect_tree();
 
         let look = async |_: Duration| -> Result<(), Obstacle> {
             let listing = self.listing(&names).await?;
@@ -175,10 +176,13 @@ pub(super) async fn request_listing(agent: &Client, names: &BTreeSet<String>) ->
         // HashiCorp's agent and Serfdom 0.1.0 (`48e933f`) have only tags.
         Err(_) => {
             let members = agent.members().await?;
-            members.iter().map(|member| (member.name.to_string(), Availability::of_member(member))).collect()
+            members
+                .iter()
+                .map(|member| (member.name.to_string(), Availability::of_member(member)))
+                .collect_tree()
         }
     };
 
     let availability = |name: &String| listed.get(name).cloned().unwrap_or_else(Availability::absent);
-    Ok(names.iter().map(|name| (name.clone(), availability(name))).collect())
+    Ok(names.iter().map(|name| (name.clone(), availability(name))).collect_tree())
 }

@@ -5,6 +5,7 @@
 
 use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use serfdom_agent::command_line::CollectTree;
 
 use super::execution::{Addressing, Execution};
 use super::planner::{Batch, Plan, Planner};
@@ -68,7 +69,7 @@ pub(super) async fn run(
         query: &query,
         selectors,
         size,
-        selected: members.iter().map(|member| member.name.to_string()).collect(),
+        selected: members.iter().map(|member| member.name.to_string()).collect_tree(),
         // All calls pass through this agent, and a reboot of its machine ends the command.
         last: reboot.as_ref().map(|reboot| reboot.local.clone()),
         protected: BTreeSet::new(),

@@ -1,6 +1,7 @@
 //! The members that a query is for.
 
 use serfdom_agent::catalog::Selector;
+use serfdom_agent::command_line::CollectTree;
 use serfdom_agent::members::MemberDocument;
 use serfdom_client::message::Status;
 use serfdom_client::remote::services::{Selection, find, instances};
@@ -53,7 +54,7 @@ impl Selectors {
 
         if let Some(service) = &self.service {
             let instances = services::request(SERVICES_ERROR, instances(agent, service)).await?;
-            let nodes: BTreeSet<_> = instances.into_iter().map(|instance| instance.node).collect();
+            let nodes: BTreeSet<_> = instances.into_iter().map(|instance| instance.node).collect_tree();
             members.retain(|member| nodes.contains(&member.name.to_string()));
         }
         Ok(members)

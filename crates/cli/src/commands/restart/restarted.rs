@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::Client;
 use serfdom_client::message::{MembersFilteredRequest, Status};
 
@@ -50,7 +51,7 @@ impl RestartedMembers {
         let members = members.map_err(|error| format!("the member list is not available: {error}"))?;
 
         let alive = members.iter().filter(|member| member.status() == Status::Alive);
-        let alive: BTreeSet<String> = alive.map(|member| member.name.to_string()).collect();
+        let alive: BTreeSet<String> = alive.map(|member| member.name.to_string()).collect_tree();
         match self.names.difference(&alive).next() {
             Some(name) => Err(format!("'{name}' is no longer alive after its restart")),
             None => Ok(()),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serfdom_agent::catalog::Selector;
+use serfdom_agent::command_line::CollectTree;
 use serfdom_agent::members::MemberDocument;
 use serfdom_client::Client;
 use serfdom_client::message::{Member, MembersFilteredRequest, Status};
@@ -53,7 +54,7 @@ impl Selection {
         if let Some(name) = &self.service {
             let service = services::Selection::new(Some(name.clone()), Vec::new());
             let instances = request("Error selecting the service", find(agent, &service)).await?;
-            let nodes: BTreeSet<_> = instances.into_iter().map(|instance| instance.node).collect();
+            let nodes: BTreeSet<_> = instances.into_iter().map(|instance| instance.node).collect_tree();
             members.retain(|member| nodes.contains(&member.name.to_string()));
         }
 

@@ -1,5 +1,6 @@
 //! The tables of services and of their instances.
 
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::remote::health::HealthStatus::{Drained, Failed, Failing, Leaving, Passing, Unreachable};
 use serfdom_client::remote::members::{DRAINED, DRAINED_TAG};
 use serfdom_client::remote::services::{self, GroupDocument, InstanceDocument, ServiceDocument};
@@ -92,7 +93,7 @@ async fn drained_members(agent: &Client) -> Result<BTreeSet<String>> {
             .members_filtered(MembersFilteredRequest { tags, ..MembersFilteredRequest::default() })
             .await?)
     };
-    Ok(request(NOT_READ, members).await?.iter().map(|member| member.name.to_string()).collect())
+    Ok(request(NOT_READ, members).await?.iter().map(|member| member.name.to_string()).collect_tree())
 }
 
 fn service_row(service: &ServiceDocument) -> Vec<Cell> {

@@ -18,6 +18,7 @@ use crate::model::instance::Instance;
 use crate::model::names::is_hostname;
 use crate::model::selection::{AnnouncedNames, selected_on};
 use crate::model::service::WEIGHT_DEFAULT;
+use crate::support::trees::CollectTree;
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -139,7 +140,7 @@ fn by_service(instances: Vec<Instance<'_>>) -> Services<'_> {
 }
 
 fn document(services: &Services<'_>, roles: &Roles<'_>) -> Document {
-    let names: BTreeSet<_> = services.keys().map(String::as_str).chain(roles.keys().copied()).collect();
+    let names: BTreeSet<_> = services.keys().map(String::as_str).chain(roles.keys().copied()).collect_tree();
     if names.is_empty() {
         return Document { http: None };
     }
@@ -152,7 +153,7 @@ fn document(services: &Services<'_>, roles: &Roles<'_>) -> Document {
         servers.extend(member_servers(roles.get(name).map_or(&[], Vec::as_slice)));
         HttpService { load_balancer: LoadBalancer { servers } }
     };
-    let services = names.into_iter().map(|name| (name.to_owned(), service(name))).collect();
+    let services = names.into_iter().map(|name| (name.to_owned(), service(name))).collect_tree();
     Document { http: Some(Http { services }) }
 }
 

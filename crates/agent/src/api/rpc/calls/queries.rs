@@ -14,6 +14,7 @@ use crate::api::call::encode;
 use crate::core::Core;
 use crate::core::peers::{self, PeerError};
 use crate::model::availability::availability_of;
+use crate::support::trees::CollectTree;
 
 /// Returns the result in JSON. The error of a member is part of it.
 pub(in crate::api::rpc) async fn execute(core: &Core, call: QueryCall) -> Vec<u8> {
@@ -26,7 +27,7 @@ pub(in crate::api::rpc) async fn execute(core: &Core, call: QueryCall) -> Vec<u8
         QueryCall::Availability(members) => {
             let catalog = core.catalog().settled().await;
             let nodes = catalog.nodes().filter(|node| members.contains(&node.name));
-            encode(&BTreeMap::from_iter(nodes.map(|node| (&node.name, availability_of(node)))))
+            encode(&nodes.map(|node| (&node.name, availability_of(node))).collect_tree::<BTreeMap<_, _>>())
         }
     }
 }

@@ -8,6 +8,7 @@ use serfdom::duration::GoDuration;
 
 use super::rejection::{Rejection, Remark};
 use crate::config::consul::status::ConsulStatus;
+use crate::support::trees::CollectTree;
 
 /// The members of an object that are not read yet: the key as written and the value, by their folded key.
 pub(super) struct Object(BTreeMap<String, (String, Value)>);
@@ -70,12 +71,15 @@ impl Object {
 
     pub(super) fn text_map(&mut self, key: &'static str) -> Result<BTreeMap<String, String>, Rejection> {
         let map: BTreeMap<String, Option<String>> = self.read(key, "an object whose values are texts")?;
-        Ok(map.into_iter().map(|(name, text)| (name, text.unwrap_or_default())).collect())
+        Ok(map.into_iter().map(|(name, text)| (name, text.unwrap_or_default())).collect_tree())
     }
 
     pub(super) fn list_map(&mut self, key: &'static str) -> Result<BTreeMap<String, Vec<String>>, Rejection> {
         let map: BTreeMap<String, Option<_>> = self.read(key, "an object whose values are lists of texts")?;
-        Ok(map.into_iter().map(|(name, texts)| (name, without_nulls(texts.unwrap_or_default()))).collect())
+        Ok(map
+            .into_iter()
+            .map(|(name, texts)| (name, without_nulls(texts.unwrap_or_default())))
+            .collect_tree())
     }
 
     /// A text such as `1m30s`, or a number of nanoseconds. A negative time is not set.

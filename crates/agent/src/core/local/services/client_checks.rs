@@ -15,6 +15,7 @@ use crate::core::local::error::{InvalidChange, NoRoomAfterReload, RegistryError}
 use crate::model::service::CheckResult;
 use crate::model::tokens::{Refusal, Token};
 use crate::support::text::printable;
+use crate::support::trees::CollectTree;
 
 impl Services {
     /// The service with this ID, or the node, with a further check. That replaces the one with its ID.
@@ -124,7 +125,7 @@ impl Services {
         configured: &[Definition],
         node_checks: &[CheckResult],
     ) -> Result<Vec<Definition>, NoRoomAfterReload> {
-        let taken: BTreeSet<&String> = configured.iter().flat_map(|it| &it.check_ids).collect();
+        let taken: BTreeSet<&String> = configured.iter().flat_map(|it| &it.check_ids).collect_tree();
         let bare_node = (!configured.iter().any(Definition::is_node)).then(Definition::bare_node);
 
         let mut definitions = Vec::new();

@@ -15,6 +15,7 @@ use crate::core::local::error::InvalidChange;
 use crate::core::local::handover::{HandedCheck, HandedService};
 use crate::core::local::stored::StoredService;
 use crate::model::service::{CheckResult, CheckStatus, NO_RESULT, Service};
+use crate::support::trees::CollectTree;
 
 pub(super) struct Entry {
     pub(super) definition: Definition,
@@ -47,7 +48,7 @@ impl Entry {
 
         let reported = previous.iter().flat_map(|previous| &previous.checks).filter(|it| it.keeps_report());
         let mut reports: BTreeMap<_, _> =
-            reported.map(|it| (it.check.name.clone(), it.state.clone())).collect();
+            reported.map(|it| (it.check.name.clone(), it.state.clone())).collect_tree();
 
         // The results for another address or port prove nothing.
         let endpoint = |definition: &Definition| (definition.service.address_text(), definition.service.port);

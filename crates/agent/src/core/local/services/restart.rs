@@ -12,6 +12,7 @@ use crate::config::service::{Definition, owner_name};
 use crate::core::local::handover::HandedService;
 use crate::core::local::stored::Stored;
 use crate::model::service::CheckResult;
+use crate::support::trees::CollectTree;
 
 impl Services {
     /// Follows [`Self::restore`]. `report_age` is the time since the last report of an earlier run, if it is stored.
@@ -54,7 +55,10 @@ impl Services {
     }
 
     pub(in crate::core::local) fn handover(&self, now: Instant) -> BTreeMap<String, HandedService> {
-        self.entries.iter().map(|entry| (entry.definition.id().to_owned(), entry.handover(now))).collect()
+        self.entries
+            .iter()
+            .map(|entry| (entry.definition.id().to_owned(), entry.handover(now)))
+            .collect_tree()
     }
 
     /// Adds the configured services. Each replaces the one of the last agent, as at a reload.

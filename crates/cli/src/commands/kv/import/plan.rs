@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
 use serfdom::proto::serf::state::{SHARED_BYTES_MAX, SHARED_KEYS_MAX};
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::remote::values::Value;
 
 /// The room that values take, as the quotas count it.
@@ -71,7 +72,7 @@ impl Plan {
     ) -> Self {
         let only_file = used.minus(Size::of(&current)).plus(Size::of(&file));
         let mut unmatched: BTreeMap<_, _> =
-            current.into_iter().map(|value| (value.key.clone(), value)).collect();
+            current.into_iter().map(|value| (value.key.clone(), value)).collect_tree();
 
         let (mut created, mut changed) = (Vec::new(), Vec::new());
         let (mut values, mut growing) = (Vec::new(), Vec::new());
