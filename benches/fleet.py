@@ -8,7 +8,8 @@ Each agent has a key, and joins the first three. Ours also have three services. 
 this also tests a cluster whose hosts are short of processor time. They run on the loopback interface of a network namespace.
 
 The agents agree when each lists all running ones as alive, and ten of them have the services of all. A false failure is a
-log line that reports a running agent as failed. The long run changes a tag or a value each second.
+log line that reports a running agent as failed. The long run changes a tag or a value each second. After it, those ten
+must also have the last value.
 """
 
 import argparse
@@ -17,7 +18,6 @@ import os
 import re
 import socket
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterable
@@ -36,6 +36,9 @@ SERVICES = 3
 WITNESSES = 10
 # The costs of the start include this many seconds after it.
 AFTERMATH = 15
+# The long run writes keys with numbers below this one, and measures the memory this many times.
+KEYS = 20
+SAMPLES = 12
 
 Rows = dict[str, float | None]
 
@@ -132,6 +135,13 @@ class Fleet:
         for process in processes:
             process.wait()
 
+    def kv(self, agent: int, action: str, *arguments: str) -> str:
+        command = [self.program, "kv", action, f"-rpc-addr={host(agent)}:{RPC_PORT}", *arguments]
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+        if result.returncode:
+            raise SystemExit(f"kv {action} has failed on n{agent}: {result.stderr}")
+        return result.stdout.strip()
+
     def agreement(self, began: float) -> float | None:
         """The seconds from this time until the agents agree."""
         running, deadline = len(self.processes), began + self.limit
@@ -197,23 +207,27 @@ def measure_outage(fleet: Fleet) -> Rows:
 
 
 def measure_long_run(fleet: Fleet, minutes: int) -> Rows:
-    rows: Rows = {}
     began, cpu_before, seconds = time.monotonic(), fleet.cpu(), minutes * 60
     for second in range(1, seconds + 1):
         agent = second % fleet.size
         if fleet.is_ours and second % 2 == 0:
-            put = [fleet.program, "kv", "put", f"-rpc-addr={host(agent)}:{RPC_PORT}", f"key-{second % 20}", str(second)]
-            subprocess.run(put, check=True, stdout=subprocess.DEVNULL)
+            fleet.kv(agent, "put", f"key-{second % KEYS}", str(second))
         else:
             call(agent, "tags", {"Tags": {"second": str(second)}, "DeleteTags": []})
         time.sleep(max(0, began + second - time.monotonic()))
 
-        if second % (seconds // 6) == 0:
-            rows[f"long run: private MiB after {second} changes"] = fleet.memory()
-            print(f"{second} of {seconds} changes", file=sys.stderr)
+        if second % (seconds // SAMPLES) == 0:
+            report({f"long run: private MiB after {second} changes": fleet.memory()})
 
-    took = time.monotonic() - began
-    rows |= {"long run: changes a second": seconds / took, "long run: cores in use": (fleet.cpu() - cpu_before) / took}
+    ended = time.monotonic()
+    took = ended - began
+    rows: Rows = {"long run: changes a second": seconds / took, "long run: cores in use": (fleet.cpu() - cpu_before) / took}
+
+    def has_last_value(agent: int) -> bool:
+        return fleet.kv(agent, "get", f"key-{seconds % KEYS}") == str(seconds)
+
+    agrees = await_all(filter(fleet.is_witness, fleet.processes), has_last_value, ended + fleet.limit)
+    rows["long run: all agree, s"] = fleet.agreement(ended) if agrees else None
     return rows | fleet.take_false_reports("long run")
 
 
