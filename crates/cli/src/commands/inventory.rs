@@ -1,8 +1,7 @@
 //! `serf inventory`: prints the members as a dynamic inventory for Ansible.
 
 use serfdom_agent::catalog::{Entry, Outages, identifier};
-use serfdom_agent::command_line::CollectTree;
-use serfdom_agent::command_line::to_string_pretty;
+use serfdom_agent::command_line::{CollectTree, to_string_pretty};
 use serfdom_client::message::Status;
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::services::{InstanceDocument, announced_instances};

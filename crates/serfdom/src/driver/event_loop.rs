@@ -329,7 +329,7 @@ impl<H: EventHandler> EventLoop<H> {
     }
 }
 
-/// Like [`yield_now`], but tokio also looks at its sockets. Otherwise it does that only when no task can run.
+/// Like [`yield_now`], but tokio also looks at its sockets. While tasks can run, it does that only every 61 polls.
 async fn yield_to_sockets() {
     #[cfg(feature = "tokio")]
     tokio::task::yield_now().await;

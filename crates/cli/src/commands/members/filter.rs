@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serfdom_agent::command_line::CollectTree;
-use serfdom_agent::command_line::nearest;
+use serfdom_agent::command_line::{CollectTree, nearest};
 use serfdom_client::message::{Member, MembersFilteredRequest};
 use serfdom_client::remote::health::HealthStatus;
 
