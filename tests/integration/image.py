@@ -31,9 +31,10 @@ def test(archive, cleanup):
 
     run(f"docker load -i {archive} && docker network create --internal {NAME} && docker volume create {NAME}")
     cleanup.callback(run, f"docker network rm {NAME} && docker volume rm {NAME}")
-    size = sum(map(int, run(f"docker history --human=false --format '{{{{.Size}}}}' {IMAGE}").split()))
-    print(f"the image has {size / 1e6:.2f} MB")
-    assert size < 10e6
+    *others, program = sorted(map(int, run(f"docker history --human=false --format '{{{{.Size}}}}' {IMAGE}").split()))
+    print(f"the image has {(program + sum(others)) / 1e6:.2f} MB")
+    # .ci/size guards the program.
+    assert sum(others) < 100e3
 
     print("the environment configures the agent and its health check")
     key = run(f"docker run --rm {IMAGE} keygen").strip()
