@@ -135,12 +135,9 @@ class Fleet:
         for process in processes:
             process.wait()
 
-    def kv(self, agent: int, action: str, *arguments: str) -> str:
+    def kv(self, agent: int, action: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         command = [self.program, "kv", action, f"-rpc-addr={host(agent)}:{RPC_PORT}", *arguments]
-        result = subprocess.run(command, capture_output=True, text=True, check=False)
-        if result.returncode:
-            raise SystemExit(f"kv {action} has failed on n{agent}: {result.stderr}")
-        return result.stdout.strip()
+        return subprocess.run(command, capture_output=True, text=True, check=False)
 
     def agreement(self, began: float) -> float | None:
         """The seconds from this time until the agents agree."""
@@ -211,7 +208,9 @@ def measure_long_run(fleet: Fleet, minutes: int) -> Rows:
     for second in range(1, seconds + 1):
         agent = second % fleet.size
         if fleet.is_ours and second % 2 == 0:
-            fleet.kv(agent, "put", f"key-{second % KEYS}", str(second))
+            put = fleet.kv(agent, "put", f"key-{second % KEYS}", str(second))
+            if put.returncode:
+                raise SystemExit(f"a write has failed on n{agent}: {put.stderr}")
         else:
             call(agent, "tags", {"Tags": {"second": str(second)}, "DeleteTags": []})
         time.sleep(max(0, began + second - time.monotonic()))
@@ -224,7 +223,7 @@ def measure_long_run(fleet: Fleet, minutes: int) -> Rows:
     rows: Rows = {"long run: changes a second": seconds / took, "long run: cores in use": (fleet.cpu() - cpu_before) / took}
 
     def has_last_value(agent: int) -> bool:
-        return fleet.kv(agent, "get", f"key-{seconds % KEYS}") == str(seconds)
+        return fleet.kv(agent, "get", f"key-{seconds % KEYS}").stdout.strip() == str(seconds)
 
     agrees = await_all(filter(fleet.is_witness, fleet.processes), has_last_value, ended + fleet.limit)
     rows["long run: all agree, s"] = fleet.agreement(ended) if agrees else None
