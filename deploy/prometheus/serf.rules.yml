@@ -1,0 +1,212 @@
+# Alerts for Serfdom. The guide "Alerts" of the manual sets them up.
+# Each cluster is one job, whose name is `serf` or begins with `serf-`. Scrape its agents at least once a minute.
+
+groups:
+  # Each agent counts the instances of the whole cluster. The lowest count applies: some clients receive that answer.
+  - name: serf-services
+    rules:
+      - alert: SerfServiceDown
+        expr: min by (job, service) (serf_service_available_instances and serf_service_instances > 0) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The service {{ $labels.service }} has no available instance.
+          description: Run `serf checks -cluster` for the reasons.
+
+      # The past is read from Prometheus, because an agent that restarts forgets the service.
+      - alert: SerfServiceGone
+        expr: >-
+          max by (job, service) (max_over_time(serf_service_instances[1h])) > 0
+          unless on (job, service) serf_service_instances > 0
+          and on (job) serf_services
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The last instance of the service {{ $labels.service }} has left.
+          description: Run `serf history` for the cause. This alert ends after an hour, also if no instance returns.
+
+      # Instances that leave also lower the total, so the rule compares with its recent maximum.
+      - alert: SerfServiceShort
+        expr: >-
+          (min by (job, service) (serf_service_available_instances) > 0)
+          < clamp_min((max by (job, service) (max_over_time(serf_service_instances[1h])) > 1) / 2, 2)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The service {{ $labels.service }} has only {{ $value }} of its instances available.
+          description: Run `serf checks -cluster` for the reasons, and `serf history` for instances that have left.
+
+      - alert: SerfServiceCheckFailing
+        expr: serf_service_check_failing == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The check {{ $labels.check }} of {{ $labels.service_id }} fails on {{ $labels.instance }}.
+          description: Run `serf checks` there for its error.
+
+  - name: serf-members
+    rules:
+      - alert: SerfMemberFailed
+        expr: max by (job) (serf_members{status="failed"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Agents list {{ $value }} of the members as failed.
+          description: Run `serf members -status=failed`. Remove a machine that will not return with `serf force-leave`.
+
+      - alert: SerfMemberFlapping
+        expr: max by (job, member) (serf_member_recent_flaps) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The member {{ $labels.member }} is flapping.
+          description: Run `serf history` for the times of its outages, and examine its network link.
+
+      - alert: SerfMemberKeepsFailing
+        expr: max by (job) (changes(serf_member_flaps_total[15m])) >= 3
+        labels: { severity: warning }
+        annotations:
+          summary: Members have failed and returned {{ $value }} times.
+          description: Run `serf history` for their names. Look for crashes or a lack of memory there.
+
+      - alert: SerfSiteLost
+        expr: max by (job) (serf_lost_sites) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Agents cannot reach {{ $value }} of the sites.
+          description: Run `serf doctor` for their names.
+
+  # Prometheus reads the agents at different moments, so their digests differ while a cluster keeps changing.
+  # A difference counts only if the digest of some agent stands still.
+  - name: serf-agreement
+    rules:
+      - alert: SerfClusterSplit
+        expr: >-
+          count by (job) (count_values by (job) ("digest", serf_members_digest)) > 1
+          and on (job) changes(serf_members_digest[2m]) == 0
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: The agents have {{ $value }} different lists of live members.
+          description: Agents with the same serf_members_digest are on one side. Run `serf doctor` on each side.
+
+      - alert: SerfServicesDiffer
+        expr: >-
+          count by (job) (count_values by (job) ("digest", serf_services_digest)) > 1
+          and on (job) changes(serf_services_digest[2m]) == 0
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: The agents have {{ $value }} different lists of instances.
+          description: Run `serf doctor` on an agent whose serf_services_digest differs.
+
+      - alert: SerfValuesDiffer
+        expr: >-
+          count by (job) (count_values by (job) ("digest", serf_values_digest)) > 1
+          and on (job) changes(serf_values_digest[2m]) == 0
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: The agents have {{ $value }} different sets of shared values.
+          description: Run `serf doctor` on an agent whose serf_values_digest differs.
+
+  - name: serf-values
+    rules:
+      - alert: SerfValuesBehind
+        expr: serf_values_confirmed == 0 or serf_values_lag_seconds > 0 or serf_foreign_members > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The agent {{ $labels.instance }} does not receive the shared values of all its peers.
+          description: Run `serf doctor` there for the cause.
+
+      - alert: SerfValuesNearLimit
+        expr: >-
+          count by (job) (
+            serf_shared_keys - serf_deleted_keys > 80000 or serf_deleted_keys > 150000
+            or serf_shared_bytes - serf_deleted_bytes > 0.8 * 16 * 2^20 or serf_deleted_bytes > 10e6
+          )
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The shared values are near a limit, at which writes fail.
+          description: Run `serf doctor` for the limit and the remedy.
+
+      - alert: SerfValuesNotStored
+        expr: increase(serf_state_store_failures_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The agent {{ $labels.instance }} cannot store shared values.
+          description: The disk of its data_dir is full or fails. Run `serf doctor` there.
+
+  - name: serf-agents
+    rules:
+      - alert: SerfNoAgents
+        expr: absent(up{job=~"serf|serf-.+"} == 1)
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: Prometheus reads no agent, so it cannot see the faults of the cluster.
+          description: Look at the targets of Prometheus, the name of the job, and the agent that lists the targets.
+
+      - alert: SerfAgentDown
+        expr: up{job=~"serf|serf-.+"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: Prometheus cannot read the agent {{ $labels.instance }}.
+          description: Run `systemctl status serf` there. If the agent runs, examine http_addr, the token and the firewall.
+
+      - alert: SerfAgentCutOff
+        expr: serf_cut_off == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The agent {{ $labels.instance }} reaches none of its peers, and answers with their last known services.
+          description: Its network has failed, or all other machines have. Run `serf doctor` there.
+
+      - alert: SerfAgentUnhealthy
+        expr: serf_health_score > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The agent {{ $labels.instance }} is overloaded, or its network loses packets.
+          description: Run `serf doctor` there, and look at the load of the machine.
+
+      - alert: SerfCheckFailing
+        expr: serf_check_failing == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The check {{ $labels.check }} fails on {{ $labels.instance }}, and takes all its services out.
+          description: Run `serf checks` there for its error.
+
+      - alert: SerfTemplateFailing
+        expr: serf_template_failing == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The file {{ $labels.file }} on {{ $labels.instance }} no longer follows the cluster.
+          description: The log of the agent has the reason.
+
+      - alert: SerfHandlerTooSlow
+        expr: increase(serf_dropped_total{queue="handler",reason="slow"}[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The agent {{ $labels.instance }} drops events, because a handler does not keep up.
+          description: Speed the handler up, or let it run in the background.
+
+      - alert: SerfSnapshotFailing
+        expr: increase(serf_snapshot_failures_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The agent {{ $labels.instance }} cannot write its snapshot.
+          description: Its disk is full or fails. After a restart, the agent may not find its cluster.
+
+      - alert: SerfOpenFilesHigh
+        expr: process_open_fds{job=~"serf|serf-.+"} / process_max_fds > 0.8
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: The agent {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of open files.
+          description: Look for a client that leaves connections open, or raise LimitNOFILE in the unit.
