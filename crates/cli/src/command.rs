@@ -12,7 +12,8 @@ pub(crate) const CONNECTION_FLAGS: [Flag; 4] = [
     Flag::text("rpc-addr", "ADDRESS")
         .or("127.0.0.1:7373")
         .env("SERF_RPC_ADDR")
-        .help("Connect to the agent at this address: HOST:PORT or unix:PATH."),
+        .help("Connect to the agent at this address: HOST:PORT or unix:PATH. If no agent listens at the default, the \
+            command tries the agent that has started it, or else unix:/run/serf/rpc.sock."),
     Flag::switch("errors-stderr").env("SERF_ERRORS_STDERR").help("Print errors to standard error."),
     Flag::text("rpc-auth", "TOKEN").env(TOKEN_VARIABLE).help("Authenticate to the agent with this token."),
     Flag::text("rpc-auth-file", "PATH")

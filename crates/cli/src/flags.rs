@@ -213,6 +213,12 @@ impl Flags {
         Some(if kind == Kind::List { self.list(&[name]).into() } else { last.clone() })
     }
 
+    /// Whether the command line or the flag's variable replaces the default.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        let variable = self.row(name).env.and_then(std::env::var_os).unwrap_or_default();
+        self.given(name).is_some() || !clean(&variable.to_string_lossy()).is_empty()
+    }
+
     /// A value from the environment that is not a boolean turns a switch on.
     pub(crate) fn is_on(&self, name: &str) -> bool {
         self.value(name).as_bool().expect("the flag is a switch")

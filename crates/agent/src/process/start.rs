@@ -5,6 +5,7 @@ use std::pin::pin;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 use log::Level::Info;
+use serfdom_client::Address;
 use tokio::task::spawn_blocking;
 
 use super::banner::banner;
@@ -14,10 +15,11 @@ use crate::agent::Agent;
 use crate::agent::error::StartError;
 use crate::agent::restart::Inheritance;
 use crate::agent::starting::{Bound, Starting};
-use crate::config::{self, Config, HostNames, Kind, Loaded, Sources};
+use crate::config::{self, Config, HostNames, Kind, Loaded, RpcAddress, Sources};
 use crate::support::logging::syslog::{self, Syslog, SyslogError};
 use crate::support::logging::{Log, format, stdout};
 use crate::support::platform::{Signal, SignalKind, listen_for, reaper, restart};
+use crate::support::shell::export_rpc_addr;
 use crate::telemetry::Telemetry;
 
 /// Why the process ends before its agent runs. The text is the message for the operator.
@@ -110,6 +112,8 @@ pub(super) async fn start(
     signals: Option<Signals>,
 ) -> Result<(Agent, Signals), ProcessError> {
     let starting = Starting::bind(config, Some(log.clone()), inheritance).await?;
+    // The runtime has one thread, so no check has run yet.
+    export_rpc_addr(address_for_scripts(&starting.bound().config.rpc_addr));
 
     // Until here a signal ends the process at once, even during a name lookup. Only process 1 does not receive it.
     let mut signals = signals.map_or_else(Signals::listen, Ok)?;
@@ -127,6 +131,19 @@ pub(super) async fn start(
         starting.run(print_banner).await?
     };
     Ok((agent, signals))
+}
+
+fn address_for_scripts(address: &RpcAddress) -> String {
+    let path = match address {
+        RpcAddress::Tcp(address) => return address.to_string(),
+        RpcAddress::Unix(path) => path,
+    };
+
+    // A script may change its directory. But the absolute path may be too long for a socket.
+    match std::path::absolute(path).map(|path| format!("unix:{}", path.display())) {
+        Ok(absolute) if Address::parse(&absolute).is_ok() => absolute,
+        _ => format!("unix:{}", path.display()),
+    }
 }
 
 /// Opens the RPC port and prints the banner, with nothing in between. Scripts wait for one, and then rely on the other.

@@ -5,6 +5,7 @@ use std::future::pending;
 use std::io;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -18,6 +19,16 @@ use crate::support::text::{os_error, printable};
 
 /// Maximum number of bytes of output in an error message.
 const REPORTED_MAX: usize = 1024;
+
+/// The value of `SERFDOM_RPC_ADDR` for scripts. A program that embeds agents may have several, so it has none.
+static RPC_ADDR: OnceLock<String> = OnceLock::new();
+
+/// Passes the address of the process's agent to all later scripts. Only the first call has an effect.
+///
+/// `SERF_RPC_ADDR` stays as it is: with two agents on a machine, the scripts of one may rely on reaching the other.
+pub(crate) fn export_rpc_addr(address: String) {
+    let _ = RPC_ADDR.set(address);
+}
 
 /// Starts a script. Keep the reservation until the exit status has been read.
 pub(crate) fn spawn(
@@ -36,6 +47,9 @@ fn spawn_command(
 
     // The output of a script can reach the log and other members.
     command.env_remove("SERF_ENCRYPT_KEY").env_remove("SERF_IDENTITY");
+    if let Some(address) = RPC_ADDR.get() {
+        command.env("SERFDOM_RPC_ADDR", address);
+    }
     command.stdout(write_end.try_clone()?).stderr(write_end);
     setup(&mut command);
 

@@ -1,7 +1,7 @@
 //! The connection to the agent.
 
 use std::io::ErrorKind;
-use std::path::Path;
+use std::sync::OnceLock;
 
 use serfdom::text::variable;
 use serfdom_client::DialError;
@@ -14,6 +14,14 @@ use crate::command::TOKEN_VARIABLE;
 /// How long a command waits for its blocked threads before it exits. On Windows, a thread reads the output of a
 /// script, which a background process can keep open.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The socket of an agent that runs as a service. The systemd unit creates its directory.
+const SERVICE_SOCKET: &str = "unix:/run/serf/rpc.sock";
+/// An agent passes its address to its scripts in this variable.
+const PARENT_VARIABLE: &str = "SERFDOM_RPC_ADDR";
+
+/// The address of the first connection. Later ones use no other, so a command never changes its agent.
+static FOUND_ADDRESS: OnceLock<String> = OnceLock::new();
 
 /// Runs the asynchronous part of a command.
 pub(super) fn block_on<T>(task: impl Future<Output = Result<T>>) -> Result<T> {
@@ -28,18 +36,26 @@ pub(super) fn block_on<T>(task: impl Future<Output = Result<T>>) -> Result<T> {
 pub(super) async fn connect(flags: &Flags) -> Result<Client> {
     let connection = dial(flags).await?;
     if let Err(Error::Dial(DialError::Connect { .. })) = &connection {
-        // No silent fallback to the socket: it could send a `leave` that is meant for a test agent to the service.
-        note(match flags.given("rpc-addr").is_none() && Path::new("/run/serf/rpc.sock").exists() {
-            true => "the service listens on a socket. Run `export SERF_RPC_ADDR=unix:/run/serf/rpc.sock`.",
-            false => "`serf agent` starts an agent. For an agent at another address, set -rpc-addr.",
-        });
+        let remedy =
+            "`serf agent` starts an agent. For an agent at another address, set -rpc-addr or SERF_RPC_ADDR.";
+        if flags.is_set("rpc-addr") {
+            note(remedy);
+        } else {
+            // Cron jobs and services lack the variables of a login shell, and have no terminal.
+            error_line(&format!("Note: {remedy}"));
+        }
     }
-    connection.map_err(|error| not_connected(&error, &flags.text("rpc-addr")))
+    connection.map_err(|error| not_connected(&error, &agent_address(flags)))
 }
 
 /// Opens a further connection to the agent.
 pub(super) async fn reconnect(flags: &Flags) -> Result<Client> {
-    dial(flags).await?.map_err(|error| not_connected(&error, &flags.text("rpc-addr")))
+    dial(flags).await?.map_err(|error| not_connected(&error, &agent_address(flags)))
+}
+
+/// The address at which the command has found its agent, or else the first one that it tries.
+pub(super) fn agent_address(flags: &Flags) -> String {
+    FOUND_ADDRESS.get().cloned().unwrap_or_else(|| flags.text("rpc-addr"))
 }
 
 /// The outer error is about the token, the inner one about the connection.
@@ -47,14 +63,44 @@ pub(super) async fn dial(flags: &Flags) -> Result<Result<Client, Error>> {
     // Read once, because the file of the token may be a pipe.
     static TOKEN: OnceCell<Secret> = OnceCell::const_new();
     let token = TOKEN.get_or_try_init(async || token(flags)).await?;
-    let address = flags.text("rpc-addr");
-    Ok(match Client::connect(&address, token.text.as_str()).await {
+
+    let mut address = agent_address(flags);
+    let mut connection = authenticate(&address, token).await;
+
+    let may_search = FOUND_ADDRESS.get().is_none() && !flags.is_set("rpc-addr");
+    if may_search && matches!(connection, Err(Error::Dial(DialError::Connect { .. }))) {
+        let fallback = fallback_address();
+        let second = authenticate(&fallback, token).await;
+        if !second.as_ref().is_err_and(is_missing_socket) {
+            (address, connection) = (fallback, second);
+        }
+    }
+
+    FOUND_ADDRESS.get_or_init(|| address);
+    Ok(connection)
+}
+
+/// The script of another agent never falls back to the service.
+fn fallback_address() -> String {
+    match std::env::var(PARENT_VARIABLE) {
+        Ok(address) if !address.is_empty() => address,
+        _ => SERVICE_SOCKET.to_owned(),
+    }
+}
+
+fn is_missing_socket(error: &Error) -> bool {
+    let Error::Dial(DialError::Unix { source, .. }) = error else { return false };
+    matches!(source.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::Unsupported)
+}
+
+async fn authenticate(address: &str, token: &Secret) -> Result<Client, Error> {
+    match Client::connect(address, token.text.as_str()).await {
         // The agent's token may really have those spaces or quotes.
         Err(Error::Agent(_)) if token.verbatim != token.text => {
-            Client::connect(&address, token.verbatim.as_str()).await
+            Client::connect(address, token.verbatim.as_str()).await
         }
         connection => connection,
-    })
+    }
 }
 
 /// Empty if there is no token. Flags override the environment, and a token overrides a file.
@@ -79,7 +125,9 @@ fn not_connected(error: &Error, address: &str) -> Failure {
         Error::Dial(DialError::Unix { source, .. }) => match source.kind() {
             ErrorKind::NotFound => &format!(" (is an agent running with -rpc-addr={address}?)"),
             ErrorKind::ConnectionRefused => " (the agent that created the socket has exited; start it again)",
-            ErrorKind::PermissionDenied => " (only root and the user that runs the agent can use the socket)",
+            ErrorKind::PermissionDenied => {
+                " (only root and the user that runs the agent can use the socket: use sudo, or set -rpc-addr)"
+            }
             _ => "",
         },
         _ => "",

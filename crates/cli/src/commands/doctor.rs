@@ -1,9 +1,12 @@
 //! `serf doctor`: finds faults of the network and the configuration, and prints their remedies.
 
-mod health;
+pub(super) mod health;
+
+use std::io::ErrorKind;
 
 use serfdom::text::{logged_name, printable};
 use serfdom_agent::config::{HostNames, Kind, load};
+use serfdom_client::DialError;
 use serfdom_client::message::{DoctorResponse, Finding};
 
 use self::health::Health;
@@ -127,9 +130,14 @@ async fn examine(flags: &Flags, address: &str) -> Result<DoctorResponse> {
             None => Ok(serfdom_agent::doctor::examine_without_agent(&loaded.config, address).await),
         };
     }
+    examine_with_agent(flags, address).await
+}
+
+/// An agent that does not respond is a finding.
+pub(super) async fn examine_with_agent(flags: &Flags, address: &str) -> Result<DoctorResponse> {
     let fault = |code: &str, problem: &str, remedy: &str| {
         let [code, address, problem, remedy] =
-            [code, &flags.text("rpc-addr"), problem, remedy].map(Text::from);
+            [code, &connect::agent_address(flags), problem, remedy].map(Text::from);
         let findings = vec![Finding { code, node: "".into(), address, problem, remedy }];
         Ok(DoctorResponse { findings, ..DoctorResponse::default() })
     };
@@ -139,6 +147,10 @@ async fn examine(flags: &Flags, address: &str) -> Result<DoctorResponse> {
     };
     let agent = match connected? {
         Ok(agent) => agent,
+        Err(Error::Dial(DialError::Unix { source, .. })) if source.kind() == ErrorKind::PermissionDenied => {
+            let remedy = "Run the command as root or as the agent's user, or set -rpc-addr.";
+            return fault("no-agent", "This user has no permission for the socket.", remedy);
+        }
         Err(Error::Dial(error)) => {
             let remedy = "Start the agent, set -rpc-addr, or probe without an agent by passing -config-dir.";
             return fault("no-agent", &format!("The agent cannot be reached: {error}."), remedy);
@@ -159,7 +171,7 @@ async fn examine(flags: &Flags, address: &str) -> Result<DoctorResponse> {
 }
 
 /// One line for each fault, and a summary. Nodes with the same fault share a line.
-fn text(report: &DoctorResponse, health_lines: &[String]) -> String {
+pub(super) fn text(report: &DoctorResponse, health_lines: &[String]) -> String {
     let mut groups: Vec<(&Finding, Vec<String>)> = Vec::new();
     for finding in &report.findings {
         let node = match finding.node.as_bytes() {
@@ -189,7 +201,10 @@ fn text(report: &DoctorResponse, health_lines: &[String]) -> String {
     format!("{text}{found}. {peers}.")
 }
 
-fn document(DoctorResponse { examined, skipped, findings }: &DoctorResponse, is_healthy: bool) -> Value {
+pub(super) fn document(
+    DoctorResponse { examined, skipped, findings }: &DoctorResponse,
+    is_healthy: bool,
+) -> Value {
     let finding = |it: &Finding| {
         let texts = [&it.code, &it.node, &it.address, &it.problem, &it.remedy].map(Text::to_string);
         ["code", "node", "address", "problem", "remedy"].into_iter().zip(texts).collect::<Value>()

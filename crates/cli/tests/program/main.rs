@@ -9,6 +9,8 @@ mod configuration;
 mod consul_catalog;
 mod consul_register;
 mod consul_sites;
+#[cfg(target_os = "linux")] // It needs namespaces.
+mod default_address;
 mod deprecated;
 mod drains;
 mod event_handlers;

@@ -12,7 +12,7 @@ const LINES_MAX: usize = 20;
 
 /// What keeps members or their services out of service, although they are alive.
 #[derive(Default)]
-pub(super) struct Health {
+pub(in crate::commands) struct Health {
     /// The failing checks and the drains.
     items: Vec<HealthItem>,
     /// The services without an available instance.
@@ -22,7 +22,7 @@ pub(super) struct Health {
 
 impl Health {
     /// Examines the cluster, or only the member with this name or address.
-    pub(super) async fn request(agent: &Client, member: &str) -> Result<Self, CallError> {
+    pub(in crate::commands) async fn request(agent: &Client, member: &str) -> Result<Self, CallError> {
         let mut health = Self { items: health::problems(agent).await?, ..Self::default() };
         if !member.is_empty() {
             health.items.retain(|item| is_member(item, member));
@@ -40,7 +40,7 @@ impl Health {
     }
 
     /// A drain is no fault: an operator has requested it.
-    pub(super) fn has_fault(&self) -> bool {
+    pub(in crate::commands) fn has_fault(&self) -> bool {
         self.are_services_unknown
             || !self.unavailable.is_empty()
             || self
@@ -50,12 +50,12 @@ impl Health {
     }
 
     /// One finding for each check, drain and service.
-    pub(super) fn findings(&self) -> Vec<Finding> {
+    pub(in crate::commands) fn findings(&self) -> Vec<Finding> {
         self.items.iter().map(|item| item_finding(item, "")).chain(self.service_findings()).collect()
     }
 
     /// The findings as text. Members share a line if the same check fails, whatever its errors.
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub(in crate::commands) fn lines(&self) -> Vec<String> {
         let mut groups = BTreeMap::<_, Vec<&HealthItem>>::new();
         for item in &self.items {
             groups.entry((item.is_drain(), &item.service, &item.check, &item.status)).or_default().push(item);

@@ -76,7 +76,7 @@ pub(super) async fn watch(
         let Some(change) = change else { break };
         last_change = format!("Last change at {}: {change}.", now());
     }
-    let address = flags.text("rpc-addr");
+    let address = connect::agent_address(flags);
     Err(disconnected(&format!("The agent at {address} has ended, or the connection to it is lost."), out))
 }
 
