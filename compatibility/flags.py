@@ -28,7 +28,7 @@ def observe(program: Program) -> Iterator[str]:
 
 def options(help_text: str) -> Iterator[tuple[str, str]]:
     """The form and the description of each flag in a help text."""
-    section = help_text.partition("\nOptions:\n\n")[2].partition("\n\n")[0]
+    section = re.split(r"\n\n(?=\S)", help_text.partition("\nOptions:\n\n")[2])[0]
     for form, text in re.findall(r"(?m)^  (-\S+(?: [A-Z]+=\S+)?)(.*(?:\n   .*)*)", section):
         yield form, " ".join(text.split())
 

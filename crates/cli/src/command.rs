@@ -33,6 +33,8 @@ pub(crate) struct Command {
     pub(crate) about: &'static str,
     /// Flags of this command only.
     pub(crate) flags: &'static [Flag],
+    /// The headings of a long list of flags in the help, each with the name of its first flag.
+    pub(crate) flag_groups: &'static [(&'static str, &'static str)],
     /// Whether the command connects to an agent, and so has the flags for the connection.
     pub(crate) connects: bool,
     /// Whether invalid arguments are ignored instead of rejected, as in HashiCorp's Serf.
@@ -49,6 +51,8 @@ pub(crate) struct Command {
     pub(crate) output: &'static str,
     /// When the exit code is 1.
     pub(crate) failure: &'static str,
+    /// Further exit codes, each with its meaning.
+    pub(crate) other_codes: &'static [(u8, &'static str)],
     /// Example command lines, each with its description.
     pub(crate) examples: &'static [(&'static str, &'static str)],
     /// An asynchronous command wraps its function in `block_on`.
@@ -63,6 +67,7 @@ impl Command {
         usage: "[options]",
         about: "",
         flags: &[],
+        flag_groups: &[],
         connects: true,
         ignores_arguments: false,
         has_trailing_flags: false,
@@ -71,6 +76,7 @@ impl Command {
         document: "",
         output: "",
         failure: "The agent was not reached, or rejected the request.",
+        other_codes: &[],
         examples: &[],
         run: |_, _| Err(Failure::Help),
     };
@@ -82,6 +88,11 @@ impl Command {
 
     pub(crate) fn flag(&self, name: &str) -> Option<Flag> {
         self.flags().find(|flag| flag.name == name)
+    }
+
+    /// All exit codes, each with its meaning.
+    pub(crate) fn exit_codes(&self) -> Vec<(u8, &'static str)> {
+        [&[(0, "Success."), (1, self.failure)], self.other_codes].concat()
     }
 
     /// An empty command line.
@@ -121,7 +132,7 @@ pub(crate) type Result<T = (), E = Failure> = std::result::Result<T, E>;
 pub(crate) enum Failure {
     /// The message is printed.
     Message(String),
-    /// Invalid arguments. The message and the command's help are printed.
+    /// Invalid arguments. The message and a pointer to the help are printed.
     Usage(String),
     /// No action was requested. The command's help is printed.
     Help,

@@ -8,15 +8,6 @@ const WIDTH: usize = 80;
 /// Column where the descriptions of flags begin.
 const EXPLANATION_COLUMN: usize = 28;
 
-/// The usage text of `serf` itself, with a list of all commands.
-pub(crate) fn usage(commands: &[&Command]) -> String {
-    let width = commands.iter().map(|command| command.name.len()).max().unwrap_or(0);
-    let list: String =
-        commands.iter().map(|it| format!("    {:width$}    {}\n", it.name, it.synopsis)).collect();
-    let usage = "Usage: serf [--version] [--help] <command> [<args>]";
-    format!("{usage}\n\nAvailable commands are:\n{list}\nFor help on a command: serf COMMAND -h\n")
-}
-
 /// The full help text of a command, without a line break at the end.
 pub(crate) fn command(command: &Command) -> String {
     let paragraphs = |text: &str| text.lines().map(|it| format!("\n{}", wrapped(it, 2))).collect();
@@ -24,9 +15,9 @@ pub(crate) fn command(command: &Command) -> String {
     let text = sections([
         ("Usage: ", format!("serf {} {}\n", command.name, command.usage)),
         ("", paragraphs(command.about)),
-        ("\nOptions:\n\n", command.flags().map(option).collect()),
+        ("\nOptions:\n\n", options(command)),
         ("\nOutput:\n", paragraphs(command.output)),
-        ("\nExit codes:\n\n", format!("  0  Success.\n  1  {}", wrapped(command.failure, 5).trim_start())),
+        ("\nExit codes:\n\n", command.exit_codes().into_iter().map(exit_code).collect()),
         ("\nExamples:\n", command.examples.iter().map(example).collect()),
     ]);
     text.trim_end().to_owned()
@@ -39,6 +30,23 @@ pub(crate) fn sections<const N: usize>(sections: [(&str, String); N]) -> String 
         .filter(|(_, text)| !text.is_empty())
         .flat_map(|(heading, text)| [*heading, text])
         .collect()
+}
+
+fn exit_code((code, meaning): (u8, &str)) -> String {
+    let start = format!("  {code}  ");
+    format!("{start}{}", wrapped(meaning, start.len()).trim_start())
+}
+
+fn options(command: &Command) -> String {
+    let mut text = String::new();
+    for flag in command.flags() {
+        if let Some((heading, _)) = command.flag_groups.iter().find(|(_, first)| *first == flag.name) {
+            let gap = if text.is_empty() { "" } else { "\n" };
+            text += &format!("{gap} {heading}:\n");
+        }
+        text += &option(flag);
+    }
+    text
 }
 
 /// An entry of the list of options: the flag's form and its description.
@@ -82,6 +90,9 @@ mod tests {
         for command in COMMANDS {
             let text = super::command(command);
             assert!(text.starts_with(&format!("Usage: serf {}", command.name)));
+            for (heading, first) in command.flag_groups {
+                assert!(text.contains(&format!("\n\n {heading}:\n  -{first}")), "{heading}");
+            }
             for flag in command.flags() {
                 let found = text.lines().any(|line| {
                     let rest = line.strip_prefix("  -").and_then(|rest| rest.strip_prefix(flag.name));

@@ -112,11 +112,12 @@ fn flag_error_text(command: &Command, FlagError { message, unknown }: FlagError)
     lines.join("\n")
 }
 
-/// On a terminal, the whole help would push the error off the screen. Scripts expect it from other commands.
+/// The whole help would push the error off the screen, or out of the end of a log. Scripts look for its first line.
 fn help_after_error(command: &Command, out: &Output) -> String {
+    let hint = format!("Run `serf help {}` for all flags and examples.", command.name);
     match out.is_terminal || command.handles_data {
-        true => format!("Run `serf help {}` for all flags and examples.", command.name),
-        false => help::command(command),
+        true => hint,
+        false => format!("Usage: serf {} {}\n{hint}", command.name, command.usage),
     }
 }
 
@@ -126,9 +127,9 @@ mod tests {
     use crate::commands::named;
 
     #[test]
-    fn error_on_a_terminal_is_followed_by_one_line_of_help() {
+    fn error_is_followed_by_at_most_two_lines_of_help() {
         let (command, pipe) = (named("agent").expect("a command"), Output::default());
-        assert_eq!(help_after_error(command, &pipe), help::command(command));
+        assert_eq!(help_after_error(command, &pipe).lines().count(), 2);
         let help = help_after_error(command, &Output { is_terminal: true, ..pipe });
         assert_eq!(help, "Run `serf help agent` for all flags and examples.");
     }

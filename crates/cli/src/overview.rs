@@ -1,5 +1,6 @@
-//! What `serf` prints on a terminal without a command: what it is, its commands by job, and first examples.
+//! What `serf` prints without a command: what it is, its commands by job, and first examples.
 
+use crate::commands::named;
 use crate::commands::version::VERSION;
 
 /// The headings, each with its commands and what they do. A test checks that none is missing.
@@ -80,7 +81,20 @@ const EXAMPLES: &str = "Examples:
 
 `serf help COMMAND` has the flags and examples of a command.";
 
-/// The text, without a line break at the end.
+/// The text for programs. Its first line and the lines of the commands are those of HashiCorp's Serf.
+pub(crate) fn usage() -> String {
+    let mut text =
+        "Usage: serf [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n".to_owned();
+    for (heading, commands) in GROUPS {
+        text += &format!("{heading}:\n");
+        for command in commands.iter().flat_map(|(name, _)| named(name)) {
+            text += &format!("    {:16}{}\n", command.name, command.synopsis);
+        }
+    }
+    text + "\nFor help on a command: serf COMMAND -h\n"
+}
+
+/// The text for a terminal, without a line break at the end.
 pub(crate) fn text() -> String {
     let mut text = format!("Serfdom {VERSION}: {INTRODUCTION}\n");
     for (heading, commands) in GROUPS {

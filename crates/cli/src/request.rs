@@ -3,7 +3,7 @@
 use serfdom_client::Text;
 
 use crate::command::Command;
-use crate::commands::{COMMANDS, named, version};
+use crate::commands::{named, version};
 use crate::flags::DASH_HINT;
 use crate::output::escape_control;
 use crate::{help, hints, overview};
@@ -38,8 +38,8 @@ pub(crate) fn classify(arguments: &[Text], terminals: Terminals) -> Request<'_> 
         return Request::Print(version::text());
     }
     let Some((name, rest)) = rest.split_first().filter(|(name, _)| **name != "--") else {
-        let text = if terminals.stderr { overview::text() } else { help::usage(COMMANDS) };
-        return Request::Explain(text, if wants_help { 0 } else { UNKNOWN });
+        let text = if terminals.stderr { overview::text() } else { overview::usage() };
+        return if wants_help { requested_help(text, terminals) } else { Request::Explain(text, UNKNOWN) };
     };
     let topic = rest.first().filter(|_| *name == "help");
     let word = topic.unwrap_or(name).to_string();
@@ -49,7 +49,7 @@ pub(crate) fn classify(arguments: &[Text], terminals: Terminals) -> Request<'_> 
         Ok(command) if wants_help && command.handles_data && help_follows_key(rest) => {
             Request::Explain(format!("{}\n\n{DASH_HINT}", help::command(command)), 1)
         }
-        Ok(command) if wants_help => Request::Explain(help::command(command), 0),
+        Ok(command) if wants_help => requested_help(help::command(command), terminals),
         Ok(command) if own.is_empty() => Request::Run(command, rest),
         Ok(command) if terminals.stderr => {
             let flags: Vec<_> = own.iter().map(escape_control).collect();
@@ -63,14 +63,21 @@ pub(crate) fn classify(arguments: &[Text], terminals: Terminals) -> Request<'_> 
             let help = help::command(command);
             Request::Explain(format!("Invalid flags before the subcommand. {remedy}.\n\n{help}"), 1)
         }
-        Err(_) if *name == "help" && topic.is_none() => Request::Print(if terminals.stdout {
-            overview::text()
-        } else {
-            help::usage(COMMANDS).trim_end().into()
-        }),
+        Err(_) if *name == "help" && topic.is_none() => {
+            Request::Print(if terminals.stdout || terminals.stderr {
+                overview::text()
+            } else {
+                overview::usage().trim_end().into()
+            })
+        }
         Err(message) if terminals.stderr => Request::Explain(unknown_command(&word, message, own), UNKNOWN),
-        Err(message) => Request::Explain(format!("{message}\n\n{}", help::usage(COMMANDS)), UNKNOWN),
+        Err(message) => Request::Explain(format!("{message}\n\n{}", overview::usage()), UNKNOWN),
     }
+}
+
+/// Scripts expect the help on standard error, as from HashiCorp's Serf. On a terminal, that would bypass `| less`.
+fn requested_help(text: String, terminals: Terminals) -> Request<'static> {
+    if terminals.stderr { Request::Print(text) } else { Request::Explain(text, 0) }
 }
 
 /// The error for a terminal, which the list of all commands would push off the screen. `flags` precede the word.

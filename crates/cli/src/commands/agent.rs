@@ -22,59 +22,71 @@ pub(super) const CONFIG_ENV: Flag = Flag::switch("config-env")
     .env("SERF_CONFIG_ENV")
     .help("Read settings from environment variables, such as SERF_NODE_NAME for 'node_name'.");
 
-/// The order of the help. The flag of a new setting needs no entry: it follows these.
+/// The order of the help. The flag of a setting without an entry follows these.
 #[rustfmt::skip]
 const FLAGS: FlagTable = FlagTable::starting_with(&[
-    sets("bind"),
-    sets("interface"),
-    sets("advertise"),
     CONFIG_FLAGS[0],
     CONFIG_FLAGS[1],
     CONFIG_ENV,
     Flag::switch("check-config")
         .help("Validate the configuration and exit. Prints every error with its file and line, or all settings if \
             there is none. Exits with 1 if the configuration is invalid. Needs no network and changes nothing."),
-    sets("discover"),
-    sets("mdns.interface"),
-    sets("mdns.disable_ipv4"),
-    sets("mdns.disable_ipv6"),
-    sets("encrypt_key"),
-    Flag::text("encrypt-file", "PATH")
-        .help("Read the key for -encrypt from this file, which must contain nothing else."),
-    sets("keyring_file"),
-    sets("event_handlers"),
+
+    sets("node_name"),
+    Flag::list("tag", "KEY=VALUE").help("Set a tag of this node."),
+    sets("role"),
+    sets("site"),
+    sets("zone"),
+
+    sets("bind"),
+    sets("interface"),
+    sets("advertise"),
+    sets("profile"),
+    sets("protocol"),
+    sets("broadcast_timeout"),
+    Flag::switch("disable-compression").help("Do not compress messages to other members."),
+
     sets("start_join"),
     sets("replay_on_join"),
     sets("retry_join"),
     sets("retry_interval"),
     sets("retry_max_attempts"),
     sets("rejoin_after_leave"),
-    sets("log_level"),
-    sets("log_format"),
-    sets("node_name"),
-    sets("profile"),
-    sets("protocol"),
+    sets("discover"),
+    sets("mdns.interface"),
+    sets("mdns.disable_ipv4"),
+    sets("mdns.disable_ipv6"),
+
+    sets("encrypt_key"),
+    Flag::text("encrypt-file", "PATH")
+        .help("Read the key for -encrypt from this file, which must contain nothing else."),
+    sets("keyring_file"),
+    sets("disable_remote_maintenance"),
+
     sets("rpc_addr"),
     sets("http_addr"),
     sets("dns_addr"),
     sets("consul_addr"),
     sets("consul_config_dir"),
     sets("consul_datacenter"),
+    sets("site_failover"),
+    sets("local_minimum"),
+
     sets("data_dir"),
     sets("snapshot_path"),
-    Flag::list("tag", "KEY=VALUE").help("Set a tag of this node."),
     sets("tags_file"),
-    sets("role"),
+
+    sets("event_handlers"),
+    sets("log_level"),
+    sets("log_format"),
     sets("enable_syslog"),
-    Flag::switch("disable-compression").help("Do not compress messages to other members."),
-    sets("broadcast_timeout"),
 ]);
 
 pub(crate) const COMMAND: Command = Command {
     name: "agent",
     synopsis: "Runs a Serf agent",
-    about: "Run an agent, which makes this machine a member of a cluster. The agent runs until it receives `serf \
-        leave` or a signal.\n\
+    about: "Run an agent, which makes this machine a member of a cluster, for failure detection and service \
+        discovery. The agent runs until it receives `serf leave` or a signal.\n\
         SIGINT makes the agent leave the cluster and exit. SIGTERM makes it exit without a leave, so the other members \
         report it as failed. SIGHUP makes it reload its configuration. SIGALRM makes it exit for a restart by its \
         service manager: the other members keep it in service for 15 s.\n\
@@ -85,6 +97,16 @@ pub(crate) const COMMAND: Command = Command {
         user, user:NAME, query, query:NAME and *. The type kv:PREFIX stands for changes of shared values, which * does \
         not include.",
     flags: FLAGS.as_slice(),
+    flag_groups: &[
+        ("Read a configuration", "config-file"),
+        ("Describe this node", "node"),
+        ("Reach other members", "bind"),
+        ("Join a cluster", "join"),
+        ("Protect the cluster", "encrypt"),
+        ("Serve commands and service discovery", "rpc-addr"),
+        ("Keep state across restarts", "data-dir"),
+        ("Handle events and write the log", "event-handler"),
+    ],
     connects: false,
     prefix: "==> ",
     failure: "The agent could not start, exited without leaving the cluster, or may have lost shared values.",
@@ -183,12 +205,12 @@ mod tests {
         assert_eq!(
             sources.flags,
             [
+                ("node", "node_name", json!("n")),
                 ("iface", "interface", json!("")),
                 ("join", "start_join", json!(["x", "y"])),
                 ("retry-interval", "retry_interval", json!("1m")),
                 ("retry-max", "retry_max_attempts", json!(3)),
                 ("rejoin", "rejoin_after_leave", json!(false)),
-                ("node", "node_name", json!("n")),
                 ("tag", "tags", json!({"a": "b"})),
                 ("disable-compression", "enable_compression", json!(false)),
             ]

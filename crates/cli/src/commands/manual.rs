@@ -72,7 +72,8 @@ fn page(command: &Command) -> String {
         output.control("PP", []).control("RS", ["4"]).control("nf", []);
         output.text([roman(command.document)]).control("fi", []).control("RE", []);
     }
-    let codes = [entry([roman("0")], "Success."), entry([roman("1")], command.failure)];
+    let codes =
+        command.exit_codes().into_iter().map(|(code, meaning)| entry([roman(code.to_string())], meaning));
     let sections = vec![
         ("SYNOPSIS", Roff::from_iter([bold(format!("serf {}", command.name)), italic(command.usage)])),
         ("DESCRIPTION", paragraphs(command.about)),
@@ -183,6 +184,14 @@ fn chapter(command: &Command) -> String {
         ("", paragraphs(link) + &paragraphs(command.output)),
         ("\n```json\n", code(command.document)),
         ("\nExit code 1: ", format!("{}\n", command.failure)),
+        (
+            "",
+            command
+                .other_codes
+                .iter()
+                .map(|(code, meaning)| format!("\nExit code {code}: {meaning}\n"))
+                .collect(),
+        ),
         ("\n```sh\n", code(&examples)),
     ])
 }

@@ -221,6 +221,21 @@ fn overview_is_for_terminals_and_the_list_of_commands_for_pipes() {
 }
 
 #[test]
+fn help_is_grouped_and_reaches_a_pager() {
+    assert_eq!(screen(NO_AGENT, "agent -h | grep -c '^ Join a cluster:'"), "1\n(0)");
+    assert_eq!(screen(NO_AGENT, "-h | grep -c '^Publish services:'"), "1\n(0)");
+    assert!(piped(NO_AGENT, "-h").contains("\nPublish services:\n    services  "));
+}
+
+#[test]
+fn error_in_a_pipe_is_not_followed_by_the_whole_help() {
+    for line in ["services -nosuch", "agent -nosuch", "query -timeout=5", "event"] {
+        let output = piped(NO_AGENT, line);
+        assert!(output.lines().count() <= 6 && output.ends_with("flags and examples.\n(1)"), "{output}");
+    }
+}
+
+#[test]
 fn mistakes_get_a_short_hint_on_a_terminal_only() {
     let a = Agent::started(Program::Ours, "web-1", &["-tag=role=web"]);
 
