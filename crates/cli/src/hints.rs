@@ -8,7 +8,7 @@ use crate::output::escape_control;
 
 /// The commands of other programs, with the command line that does their job.
 const COMMAND_SYNONYMS: [(&[&str], &str); 13] = [
-    (&["ls", "list", "nodes", "peers", "status", "watch"], "members"),
+    (&["ls", "list", "nodes", "peers", "watch"], "members"),
     (&["health"], "checks"),
     (&["log", "logs", "tail"], "monitor"),
     (&["start", "run", "server"], "agent"),

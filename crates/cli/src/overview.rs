@@ -48,6 +48,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
     (
         "Find out what is wrong",
         &[
+            ("status", "Show members, services, values and faults at one look"),
             ("members", "List the members and their states"),
             ("checks", "List checks and drains, with their last errors"),
             ("history", "List the latest changes, with their reasons"),
@@ -76,7 +77,7 @@ Usage: serf COMMAND [options] [ARGUMENTS]";
 
 const EXAMPLES: &str = "Examples:
   serf agent -retry-join=10.0.0.1             Make this machine a member
-  serf members                                See which members are well
+  serf status                                 See whether all is well
   serf services register -name=web -port=80   Publish a service
 
 `serf help COMMAND` has the flags and examples of a command.";

@@ -4,7 +4,7 @@ mod bulk;
 mod history;
 mod import;
 mod read;
-mod status;
+pub(super) mod status;
 mod transfer;
 mod write;
 

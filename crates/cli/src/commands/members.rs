@@ -3,7 +3,7 @@
 mod filter;
 mod listing;
 mod state;
-mod summary;
+pub(super) mod summary;
 mod watch;
 
 use chrono::{DateTime, Local};

@@ -33,6 +33,7 @@ mod revoke;
 mod rtt;
 mod services;
 mod simulate;
+mod status;
 mod tags;
 mod token;
 mod trust;
@@ -86,6 +87,7 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &rtt::COMMAND,
     &services::COMMAND,
     &simulate::COMMAND,
+    &status::COMMAND,
     &tags::COMMAND,
     &token::COMMAND,
     &trust::COMMAND,

@@ -45,6 +45,7 @@ mod service_registry;
 mod services;
 mod sites;
 mod startup;
+mod status;
 mod stored_formats;
 mod template_targets;
 #[cfg(target_os = "linux")] // Other systems have a `script` with other flags.

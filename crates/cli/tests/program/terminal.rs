@@ -209,7 +209,7 @@ fn overview_is_for_terminals_and_the_list_of_commands_for_pipes() {
     for (line, code) in [("", "(127)"), ("-h", "(0)"), ("help", "(0)")] {
         let shown = screen(NO_AGENT, line);
         assert!(shown.starts_with("Serfdom ") && shown.ends_with(code), "{shown}");
-        assert!(shown.contains("\nFind out what is wrong:\n  members ") && shown.contains("\nExamples:\n"));
+        assert!(shown.contains("\nFind out what is wrong:\n  status ") && shown.contains("\nExamples:\n"));
 
         let listed = piped(NO_AGENT, line);
         assert!(listed.starts_with("Usage: serf [--version]") && listed.ends_with(code), "{listed}");

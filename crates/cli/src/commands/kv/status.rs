@@ -79,13 +79,17 @@ async fn connect_without_arguments(flags: &Flags) -> Result<Client> {
     connect(flags).await
 }
 
-fn facts(status: &Status) -> Vec<String> {
-    let Status { keys, bytes, deletions, deletion_bytes, .. } = status;
-    let state = match (status.confirmed, status.readable) {
+pub(in crate::commands) fn state(status: &Status) -> &'static str {
+    match (status.confirmed, status.readable) {
         (true, _) => "confirmed",
         (false, true) => "from disk",
         (false, false) => "behind",
-    };
+    }
+}
+
+fn facts(status: &Status) -> Vec<String> {
+    let Status { keys, bytes, deletions, deletion_bytes, .. } = status;
+    let state = state(status);
     let forgotten = status.forgotten_until.as_ref().map(|time| format!("deletions until {time}"));
 
     vec![
@@ -100,7 +104,7 @@ fn facts(status: &Status) -> Vec<String> {
 }
 
 /// Each trouble with its way out. The texts are not escaped.
-fn problems(status: &Status) -> Vec<String> {
+pub(in crate::commands) fn problems(status: &Status) -> Vec<String> {
     let mut problems = Vec::new();
 
     if !status.confirmed {

@@ -36,7 +36,13 @@ impl Listing {
         if !shows_problems(out) {
             return Ok(Self { members: list(agent, filter.clone()).await?, ..Self::default() });
         }
+        Self::with_problems(agent, filter).await
+    }
 
+    pub(super) async fn with_problems(
+        agent: &Client,
+        filter: &MembersFilteredRequest,
+    ) -> Result<Self, Error> {
         // The agent's filter has only the statuses.
         let status = filter.status.to_string();
         let words = problem_words(&status);
