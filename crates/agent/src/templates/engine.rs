@@ -89,7 +89,11 @@ fn environment<'a>(steps: Option<u64>) -> Result<Environment<'a>, Error> {
 /// Prints a value. Other members choose names, tags and values, and a line break would let them add lines to the file.
 fn print_on_one_line(out: &mut Output<'_>, _: &mut State<'_, '_>, value: &Value) -> Result<(), Error> {
     if let Some(text) = value.as_str().filter(|text| !value.is_safe() && has_control_character(text)) {
-        let remedy = "correct it, or allow it with the filter 'multiline'";
+        let remedy = if has_control_character(text.trim()) {
+            "correct it, or allow it with the filter 'multiline'"
+        } else {
+            "correct it, or remove that with the filter 'trim'"
+        };
         let text = logged_name(text.as_bytes());
         let message = format!("the value '{text}' has a line break or control character; {remedy}");
         return Err(Error::new(InvalidOperation, message));

@@ -2,6 +2,7 @@
 
 mod collections;
 mod json;
+mod numbers;
 mod regex;
 mod text;
 mod yaml;
@@ -9,9 +10,11 @@ mod yaml;
 use minijinja::value::Kwargs;
 use minijinja::{Environment, Error, ErrorKind, State, Value};
 
+use crate::support::text::logged_name;
+
 /// The filters of MiniJinja, which has no way to list them.
-const BUILT_IN: &str = "abs attr batch capitalize chain count default dictsort escape filesizeformat first float format \
-    groupby indent int items join last length lines list lower map max min pluralize pprint reject rejectattr replace \
+const BUILT_IN: &str = "abs attr batch capitalize chain count default dictsort escape filesizeformat first format \
+    groupby indent items join last length lines list lower map max min pluralize pprint reject rejectattr replace \
     reverse round safe select selectattr slice sort split string striptags sum title tojson trim truncate unique upper \
     urlencode zip";
 
@@ -45,7 +48,9 @@ filters! {
     "difference" => collections::difference,
     "dirname" => text::dirname,
     "flatten" => collections::flatten,
+    "float" => numbers::float,
     "from_json" => json::from_json,
+    "int" => numbers::int,
     "intersect" => collections::intersect,
     "items2dict" => collections::items2dict,
     "mandatory" => mandatory,
@@ -66,6 +71,11 @@ filters! {
 
 fn invalid(message: String) -> Error {
     Error::new(ErrorKind::InvalidOperation, message)
+}
+
+/// The error for a text that a filter cannot convert. The text comes from the cluster, so the line does not show it.
+fn unusable(filter: &str, text: &str, problem: &str) -> Error {
+    invalid(format!("{filter}: the value '{}' {problem}", logged_name(text.as_bytes())))
 }
 
 /// Tags are text, so the words for false must not count as true.

@@ -1,0 +1,34 @@
+//! MiniJinja's conversions to numbers, with errors that show the value.
+
+use minijinja::value::Kwargs;
+use minijinja::{Error, ErrorKind, State, Value, filters};
+
+use super::unusable;
+
+pub(super) fn int(
+    state: &State<'_, '_>,
+    value: &Value,
+    default: Option<Value>,
+    base: Option<u32>,
+    options: Kwargs,
+) -> Result<Value, Error> {
+    filters::int(state, value, default, base, options).map_err(|error| explain(error, "int", value))
+}
+
+pub(super) fn float(
+    state: &State<'_, '_>,
+    value: &Value,
+    default: Option<Value>,
+    options: Kwargs,
+) -> Result<Value, Error> {
+    filters::float(state, value, default, options).map_err(|error| explain(error, "float", value))
+}
+
+fn explain(error: Error, filter: &str, value: &Value) -> Error {
+    match value.as_str() {
+        Some(text) if error.kind() == ErrorKind::InvalidOperation => {
+            unusable(filter, text, &format!("is not a number; correct it, or write {filter}(default=0)"))
+        }
+        _ => error,
+    }
+}
