@@ -102,7 +102,7 @@ impl Functions {
         Ok(selected.into_iter().map(Value::from_dyn_object).collect())
     }
 
-    /// The arguments are an optional name, and the optional keyword `tag`.
+    /// The arguments are an optional name, the optional keyword `tag`, and the tags of the member as further keywords.
     fn instances(
         &self,
         state: &State<'_, '_>,
@@ -116,10 +116,20 @@ impl Functions {
             [name] => Some(text(name)?),
             _ => return Err(invalid("give one name, as in services(\"web\", tag=\"v2\")")),
         };
-        let tag = if options.has("tag") { Some(text(&options.get("tag")?)?) } else { None };
-        options.assert_all_used()?;
 
-        let instances = self.result(Query::Instances { name, tag, only_available }, |rows| {
+        let mut tag = None;
+        let mut member_tags = Vec::new();
+        for key in options.args() {
+            let value = text(&options.get(key)?)?;
+            match key {
+                "tag" => tag = Some(value),
+                // As a tag of the member, this mistake would select nothing, and empty the file.
+                "tags" => return Err(invalid("unknown keyword argument 'tags'; write tag=\"v2\"")),
+                _ => member_tags.push((key.to_owned(), value)),
+            }
+        }
+
+        let instances = self.result(Query::Instances { name, tag, member_tags, only_available }, |rows| {
             state.consume_fuel(rows.len() as u64 / 4)?;
             let instance = |row| {
                 let Row::Instance(row) = row else { return None };

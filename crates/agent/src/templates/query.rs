@@ -18,9 +18,18 @@ pub(crate) type Text = Option<Arc<str>>;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 pub(super) enum Query {
     Members,
-    Instances { name: Option<String>, tag: Option<String>, only_available: bool },
-    Value { key: String },
-    Values { prefix: String },
+    Instances {
+        name: Option<String>,
+        tag: Option<String>,
+        member_tags: Vec<(String, String)>,
+        only_available: bool,
+    },
+    Value {
+        key: String,
+    },
+    Values {
+        prefix: String,
+    },
 }
 
 /// One item of the answer to a query.

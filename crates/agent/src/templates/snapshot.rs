@@ -121,7 +121,12 @@ impl Snapshot {
         let mut others = selector.clone();
         let name = others.0.remove(SERVICE_TAG).unwrap_or_default();
         self.record(&Query::Members);
-        self.record(&Query::Instances { name: Some(name.clone()), tag: None, only_available: true });
+        self.record(&Query::Instances {
+            name: Some(name.clone()),
+            tag: None,
+            member_tags: Vec::new(),
+            only_available: true,
+        });
 
         let instances =
             self.catalog.instances(|node, service| service.has_name(&name) && others.selects(node));
@@ -138,13 +143,15 @@ impl Snapshot {
 
         match query {
             Query::Members => self.catalog.nodes().for_each(|node| send(Row::Member(MemberRow::of(node)))),
-            Query::Instances { name, tag, only_available } => {
+            Query::Instances { name, tag, member_tags, only_available } => {
                 if let Some(error) = &self.services_error {
                     return Err(error.clone());
                 }
-                let instances = self.catalog.instances(|_, service| {
+                let members = Selector(member_tags.iter().cloned().collect_tree());
+                let instances = self.catalog.instances(|node, service| {
                     name.as_ref().is_none_or(|name| is_named(service, name))
                         && tag.as_ref().is_none_or(|tag| service.has_tag(tag))
+                        && members.selects(node)
                 });
                 for instance in instances.iter().filter(|instance| !only_available || is_usable(instance)) {
                     send(Row::Instance(Box::new(InstanceRow::of(instance))));
