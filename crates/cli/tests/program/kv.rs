@@ -294,3 +294,21 @@ fn http_reads_and_writes_bare_values() {
         send("GET /v1/kv?prefix=a/", "").body.contains(r#""value":"<p>","flags":7,"writer":"a","time":""#)
     );
 }
+
+#[test]
+fn script_that_writes_a_value_with_the_line_break_of_echo_gets_a_warning() {
+    let agent = InProcess::start("a", json!({}));
+    for (value, has_warning) in
+        [("on\n", true), ("on\r\n", true), ("on\r", true), ("on", false), ("a\nb\n", false)]
+    {
+        agent.write("value", value);
+        for source in ["-", "-file=value", value] {
+            let input = File::open(agent.path("value")).expect("a file");
+            let output = command(&agent, &["put", "key", source]).stdin(input).output().expect("it starts");
+
+            let errors = String::from_utf8_lossy(&output.stderr);
+            assert!(output.status.success(), "{errors}");
+            assert_eq!(errors.contains("stops each template"), has_warning, "{value:?} from {source:?}");
+        }
+    }
+}

@@ -26,7 +26,15 @@ pub(super) async fn put(flags: &Flags, out: &mut Output) -> Result {
     let mut value = Value::new(key, bytes(flags)?).map_err(|error| format!("Error: {error}"))?;
     value.flags = value_flags;
     let size = value.bytes.len();
+    let has_line_break = is_terminated_line(&value.bytes);
     write(flags, &Change::Put(value), copies).await?;
+
+    if has_line_break {
+        info::warn(
+            "the value ends with a line break, which stops each template that prints it without `| trim`. \
+             `printf %s` writes none",
+        );
+    }
 
     let text = format!("Wrote {} to {}", counted(size as u64, "byte"), quote(key.as_bytes()));
     out.report(text, &json!({"key": key, "bytes": size}));
@@ -102,13 +110,13 @@ fn bytes(flags: &Flags) -> Result<Vec<u8>> {
     if path == "-" && io::stdin().is_terminal() {
         note("reading the value from the terminal, until the end of its input (Ctrl-D).");
     }
-    let bytes = read_file_or_stdin("value", &path, VALUE_MAX as u64)?;
+    read_file_or_stdin("value", &path, VALUE_MAX as u64)
+}
 
-    let is_one_line = bytes.strip_suffix(b"\n").is_some_and(|line| !line.contains(&b'\n'));
-    if path == "-" && is_one_line {
-        note("the value ends with a line break, which is kept. `printf %s` writes none.");
-    }
-    Ok(bytes)
+/// Whether the value is one line of text with its line break, which `echo` and editors add.
+fn is_terminated_line(bytes: &[u8]) -> bool {
+    let line = str::from_utf8(bytes).ok().and_then(|text| text.strip_suffix(['\n', '\r']));
+    line.is_some_and(|line| !line.contains('\n'))
 }
 
 fn value_flags(flags: &Flags) -> Result<u64> {
