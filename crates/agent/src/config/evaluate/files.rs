@@ -85,7 +85,12 @@ pub(super) fn keys(collector: &mut Collector, settings: &Settings, configured: O
         if !will_be_created {
             let loaded = keyring::load_keyring(path);
             let remedy = "it must be a readable file with a JSON list of keys from `serf keygen`";
-            return collector.ok_or_report(Kind::Setup, "keyring_file", loaded, remedy).unwrap_or_default();
+            let keys =
+                collector.ok_or_report(Kind::Setup, "keyring_file", loaded, remedy).unwrap_or_default();
+            if let Some(configured) = configured {
+                note_unused_key(collector, path, &keys, &configured);
+            }
+            return keys;
         }
 
         if !is_in_data_dir(collector, path)
@@ -104,6 +109,18 @@ pub(super) fn keys(collector: &mut Collector, settings: &Settings, configured: O
             Vec::new()
         }
     }
+}
+
+/// Only a note, because this is also the state after each rotation.
+fn note_unused_key(collector: &mut Collector, keyring: &Path, stored: &[Key], configured: &[u8]) {
+    if stored.is_empty() || stored.iter().any(|key| key.as_bytes() == configured) {
+        return;
+    }
+
+    let text = format!("The configured key is not in use, because {} overrides it", keyring.display());
+    let remedy =
+        "that is right after a rotation; to correct a wrong first key, delete that file and start again";
+    collector.report(Kind::Note, "encrypt_key", text, remedy);
 }
 
 /// Puts the snapshot into the data directory, unless it has a path of its own.
