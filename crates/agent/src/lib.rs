@@ -68,9 +68,11 @@ pub mod command_line {
     //! What the program `serf` shares with the agent. Other programs have no use for it.
 
     pub use crate::core::data_dir::check_data_dir;
+    pub use crate::core::rendering::check_templates;
     pub use crate::model::tokens::token_entry;
     pub use crate::process::run_program;
     pub use crate::process::successor::restart_report;
+    pub use crate::remote::template_reporter::TemplateReporter;
     pub use crate::support::json::{to_string_line, to_string_pretty};
     pub use crate::support::platform::{SignalKind, listen_for};
     pub use crate::support::text::nearest;

@@ -279,7 +279,7 @@ impl Starting {
 
         let handlers =
             Handlers::start(&core, events, config.event_handlers.clone(), inherited.handled_values);
-        let mut templates = TemplateRunner::new(&serf, &telemetry, core.catalog());
+        let mut templates = TemplateRunner::new(&core);
         templates.replace(config.templates.clone(), core.local().first_results());
 
         let tasks = Tasks {

@@ -53,7 +53,7 @@ use self::restart::Restarts;
 use self::tokens::Tokens;
 use self::values::ValueStore;
 use crate::config::Config;
-use crate::doctor::{self, Doctor};
+use crate::doctor::{self, Doctor, Observations};
 use crate::history::{CheckErrors, History, ServiceAction, UnknownMember};
 use crate::model::handlers::EventHandlers;
 use crate::seeds::JoinList;
@@ -61,6 +61,7 @@ use crate::support::logging::{Log, Watch};
 use crate::support::text::{logged_name, logged_payload, lossy};
 use crate::telemetry::Telemetry;
 use crate::templates::Template;
+use crate::templates::failures::Failures;
 
 /// The state of a running agent.
 pub(crate) struct Core {
@@ -79,6 +80,7 @@ pub(crate) struct Core {
     /// The label of the gossip, for invitations.
     label: String,
     templates: NamedTemplates,
+    template_failures: Failures,
     tokens: Tokens,
     /// The handlers of the last reload, for [`Self::info`].
     event_handlers: watch::Sender<EventHandlers>,
@@ -141,6 +143,7 @@ impl Core {
             enforces_encryption: keys::enforces_encryption(config),
             label: lossy(&config.node.serf.gossip.label),
             templates: NamedTemplates::new(&config.templates),
+            template_failures: Failures::default(),
             tokens: Tokens::new(&config.tokens),
             event_handlers: watch::Sender::new(config.event_handlers.clone()),
             doctor: Mutex::new(Doctor::new(config, retry_join)),
@@ -208,9 +211,14 @@ impl Core {
         }
 
         let locality = self.catalog.locality();
+        let observations = Observations {
+            disk_problems,
+            flapping: self.history.flapping_members(),
+            templates: self.template_failures.list(),
+        };
 
         // Boxed, because each caller would otherwise reserve the memory for all probes.
-        Box::pin(doctor::examine(&doctor, &self.serf, &self.telemetry, &locality, address, disk_problems))
+        Box::pin(doctor::examine(&doctor, &self.serf, &self.telemetry, &locality, address, observations))
             .await
     }
 
@@ -374,6 +382,10 @@ impl Core {
     /// Renders the template that has this name, from a complete catalog.
     pub(crate) async fn render(&self, name: &str) -> Result<String, RenderError> {
         self.templates.render(name, &self.catalog).await
+    }
+
+    pub(crate) fn template_failures(&self) -> &Failures {
+        &self.template_failures
     }
 
     // Reloads

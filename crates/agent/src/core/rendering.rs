@@ -1,4 +1,4 @@
-//! The templates that clients can request by name.
+//! The templates that clients can request by name, and the check of all templates for `serf agent -check-config`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,9 +8,11 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinError;
 
 use super::catalog::{Incomplete, LiveCatalog};
+use crate::config::{Kind, Loaded};
+use crate::support::platform::user::User;
 use crate::support::text::quote;
 use crate::support::trees::CollectTree;
-use crate::templates::{Template, TemplateError};
+use crate::templates::{Template, TemplateError, access_problem};
 
 /// Why a client receives no text.
 #[derive(Debug, thiserror::Error)]
@@ -66,4 +68,21 @@ impl NamedTemplates {
 fn by_name(templates: &[Template]) -> BTreeMap<String, Template> {
     let named = templates.iter().filter(|template| !template.settings.name.is_empty());
     named.map(|template| (template.settings.name.clone(), template.clone())).collect_tree()
+}
+
+/// Adds a warning for each template that the agent will not be able to read or write. An error would keep the node out
+/// of its cluster, because the systemd unit runs this check before each start.
+pub fn check_templates(loaded: &mut Loaded) {
+    let templates = loaded.config.settings.templates.clone();
+    if templates.is_empty() {
+        return;
+    }
+
+    // Operators run the check as root, and the agent as the user that owns its data.
+    let user = loaded.config.node.data_dir.as_deref().map(User::owner_of).unwrap_or_default();
+    for (index, template) in templates.iter().enumerate() {
+        if let Some(problem) = access_problem(template, &user) {
+            loaded.report(Kind::Warning, &format!("templates[{index}]"), problem, "");
+        }
+    }
 }

@@ -9,6 +9,7 @@ use serfdom::proto::serf::Readiness;
 use utoipa::ToSchema;
 
 use super::Core;
+use crate::templates::failures::Step;
 
 /// The state of the agent's view of its cluster.
 #[derive(Serialize, ToSchema)]
@@ -35,6 +36,18 @@ pub(crate) struct Summary {
     values_confirmed: bool,
     /// For how many seconds the agent has failed to fetch newer shared values of its peers, or `null`.
     values_lag_seconds: Option<u64>,
+    /// The templates of this agent, and of `serf render` on it, whose last update has failed.
+    failing_templates: Vec<FailingTemplate>,
+}
+
+/// A template that fails. Only `serf doctor` has its error, which may be secret.
+#[derive(Serialize, ToSchema)]
+struct FailingTemplate {
+    /// Path of the file that it writes.
+    file: String,
+    /// What has failed: `join`, `needs`, `render`, `write`, `check` or `then`. Later versions may add words.
+    #[schema(value_type = String)]
+    step: Step,
 }
 
 impl Core {
@@ -51,6 +64,7 @@ impl Core {
             _ => None,
         };
         let values = self.serf.values().status();
+        let failures = self.template_failures.by_file().into_iter();
 
         Summary {
             node: self.name().to_string(),
@@ -64,6 +78,7 @@ impl Core {
             values_revision: self.values.version().number().to_string(),
             values_confirmed: values.is_confirmed,
             values_lag_seconds: values.lag.map(|lag| lag.as_secs()),
+            failing_templates: failures.map(|(file, step)| FailingTemplate { file, step }).collect(),
         }
     }
 }

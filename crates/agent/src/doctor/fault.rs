@@ -56,7 +56,12 @@ faults! {
         "Allow UDP to port {port} of this machine in all firewalls on the way.";
     PeerHasNoKey: "wrong-key", "It has no encryption key, but this node has one.", "{SAME_KEY}";
     LocalNodeHasNoKey: "wrong-key", "It requires encryption, but this node has no key.", "{SAME_KEY}";
-    KeysDiffer: "wrong-key", "It uses another encryption key than this node.", "{SAME_KEY}";
+    KeysDiffer: "wrong-key", "It uses another encryption key than this node.",
+        "{SAME_KEY} If that node has a 'keyring_file', the file overrides its 'encrypt_key'.";
+    KeyringsDiffer { file: String }: "wrong-key",
+        "It uses another encryption key than this node, whose file {file} overrides 'encrypt_key'.",
+        "Compare `serf keys -list` on both nodes. Stop the agent with the wrong key, write [\"KEY\"] with the right one \
+         into its keyring file, and start it.";
     PeerHasNoLabel: "wrong-label", "It has no label, but this node has one.", "{SAME_LABEL}";
     LabelsDiffer: "wrong-label", "It closes connections without a reply, as an agent with another label does.",
         "{SAME_LABEL} If they are the same, check that an agent listens there.";
@@ -84,6 +89,8 @@ faults! {
         "Check its 'gossip.cidrs_allowed' and 'gossip.max_members', and read its log.";
     FailedButAnswers: "failed-but-answers", "It answers, but this node lists it as failed.",
         "It should be back within seconds. Otherwise run `serf join` with its address, and read the logs of both nodes.";
+    Flapping { outages: usize, minutes: u64 }: "flapping", "It has had {outages} outages in the last {minutes} minutes.",
+        "Check its link, its load and its log; `serf history NAME` has the times. If all members flap, check this node.";
     CutOff { members: usize }: "cut-off",
         "It is cut off: {members} member(s) failed while no peer answered. Service discovery still lists them.",
         "Check its network and firewall. If those members are really gone, remove them with `serf force-leave`.";
@@ -143,6 +150,8 @@ faults! {
     BeyondRole { role: String, flags: String }: "beyond-role",
         "It announces tags or services that its role '{role}' does not allow, so a node that enforces roles omits them.",
         "If they are right, repeat `serf trust role {role}` with {flags}.";
+    TemplateFailing { file: String, place: String, error: String, remedy: String }: "template-failing",
+        "The template for {file} fails{place}: {error}.", "{remedy}";
     DataDir { problem: String }: "data-dir", "Its data directory has a fault: {problem}.",
         "Run `serf doctor` again afterwards.";
 }

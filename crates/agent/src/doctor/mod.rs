@@ -5,6 +5,7 @@ mod fault;
 mod probe;
 mod sites;
 mod sources;
+mod templates;
 mod trust;
 mod values;
 
@@ -12,11 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind::ConnectionRefused;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use serfdom::transport::advertise::interfaces;
-use serfdom::{Address, Peer, Serf, Status};
+use serfdom::{Address, Name, Peer, Serf, Status};
 use serfdom_client::message::{DoctorResponse, Finding};
 use serfdom_proto::wire::Malformed::{EncryptionNotConfigured, EncryptionRequired, NoMatchingKey};
 use tokio::sync::watch;
@@ -28,12 +30,14 @@ use self::probe::TcpFailure::{self, Closed, Connect, Silent, Unreadable};
 use self::sites::SiteReport;
 use crate::config::address::resolve;
 use crate::config::{Config, HostNames};
+use crate::history::FLAP_WINDOW;
 use crate::model::locality::Locality;
 use crate::seeds::JoinList;
 use crate::support::text::logged_name;
 use crate::support::trees::CollectTree;
 use crate::telemetry::Telemetry;
 use crate::telemetry::incidents::Incident;
+use crate::templates::failures::Failure;
 
 /// Maximum number of live members, of failed members and of addresses in one run. All are probed at the same time.
 const PEERS_MAX: usize = 32;
@@ -63,6 +67,8 @@ pub(crate) struct Doctor {
     local: Node,
     /// Whether the local node answers pings.
     is_running: bool,
+    /// Empty without such a file.
+    keyring_file: String,
     start_join: Vec<String>,
     /// A reload changes these.
     retry_join: watch::Receiver<JoinList>,
@@ -91,17 +97,25 @@ pub async fn examine_without_agent(config: &Config, address: &str) -> DoctorResp
     doctor.examine(address).await
 }
 
+/// The faults that other parts of the agent have recorded.
+pub(crate) struct Observations {
+    /// `None` without a data directory.
+    pub(crate) disk_problems: Option<Vec<String>>,
+    /// Each member with its number of outages.
+    pub(crate) flapping: Vec<(Name, usize)>,
+    pub(crate) templates: Vec<Failure>,
+}
+
 /// Examines one address, or the members if it is empty. Also reports faults of the local node, the values and the sites.
-///
-/// `disk_problems` is `None` without a data directory.
 pub(crate) async fn examine(
     configured: &Doctor,
     serf: &Serf,
     telemetry: &Telemetry,
     locality: &Locality,
     address: &str,
-    disk_problems: Option<Vec<String>>,
+    observations: Observations,
 ) -> DoctorResponse {
+    let Observations { disk_problems, flapping, templates } = observations;
     let members = serf.members();
     let [live, failed] = [Status::Alive, Status::Failed].map(|status| {
         let members = members.iter().filter(|member| member.status == status);
@@ -146,11 +160,16 @@ pub(crate) async fn examine(
         faults.push(Fault::ValuesDropped { count: status.dropped });
     }
     faults.extend(disk_problems.into_iter().flatten().map(|problem| Fault::DataDir { problem }));
+    if address.is_empty() {
+        faults.extend(templates.into_iter().map(templates::fault_of));
+    }
 
     let (own, of_members) = trust::examine(serf, &members);
     faults.extend(own);
 
-    for (name, fault) in values::of_members(&status).chain(of_members) {
+    let minutes = FLAP_WINDOW.as_secs() / 60;
+    let flaps = flapping.iter().map(|(name, outages)| (name, Fault::Flapping { outages: *outages, minutes }));
+    for (name, fault) in values::of_members(&status).chain(of_members).chain(flaps) {
         let Some(member) = serf.member(name.clone()) else { continue };
         let place = member.addr.to_string();
         if address.is_empty() || address == place || address.as_bytes() == name.as_bytes() {
@@ -189,6 +208,7 @@ impl Doctor {
             prober,
             local,
             is_running: true,
+            keyring_file: config.settings.keyring_file.clone(),
             start_join: config.settings.start_join.clone(),
             retry_join,
             members: BTreeMap::new(),
@@ -339,7 +359,8 @@ impl Doctor {
             _ if !prober.gossip.label.is_empty() && no_label.answers(to, b"").await => Fault::PeerHasNoLabel,
             Closed => Fault::LabelsDiffer,
             Unreadable(EncryptionNotConfigured) => Fault::LocalNodeHasNoKey,
-            Unreadable(NoMatchingKey) => Fault::KeysDiffer,
+            Unreadable(NoMatchingKey) if !Path::new(&self.keyring_file).exists() => Fault::KeysDiffer,
+            Unreadable(NoMatchingKey) => Fault::KeyringsDiffer { file: self.keyring_file.clone() },
             Unreadable(EncryptionRequired) if no_keys.answers(to, b"").await => Fault::PeerHasNoKey,
             Unreadable(_) => Fault::OtherProgram,
         }

@@ -8,6 +8,7 @@ mod announcements;
 pub(crate) mod document;
 mod entry;
 mod file;
+mod flaps;
 mod queue;
 mod records;
 mod restored;
@@ -21,7 +22,7 @@ mod writer;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::OptionFuture;
 use serfdom::proto::serf::Readiness;
@@ -36,6 +37,7 @@ use self::entry::{
     Change, Entry, MemberChange, Subject, Topic, shortened, shortened_error, shortened_reason,
 };
 use self::file::HistoryFile;
+pub(crate) use self::flaps::FLAP_WINDOW;
 use self::queue::Queues;
 use self::records::{entry_record, state_record};
 use self::restored::Restored;
@@ -353,6 +355,17 @@ impl History {
             None => entry.topic != Topic::SiteMember,
         };
 
+        self.select(&is_wanted)
+    }
+
+    /// The members that flap, each with its number of outages within [`FLAP_WINDOW`].
+    pub(crate) fn flapping_members(&self) -> Vec<(Name, usize)> {
+        let topics = [Topic::Membership, Topic::Failure, Topic::Reachability, Topic::SiteMember];
+        flaps::flapping(&self.select(&|entry| topics.contains(&entry.topic)), SystemTime::now())
+    }
+
+    /// Copies of some entries, the oldest first.
+    fn select(&self, is_wanted: &dyn Fn(&&Entry) -> bool) -> Vec<Entry> {
         let mut entries: Vec<Entry> = self.state().queues.entries().filter(is_wanted).cloned().collect();
         entries.sort_by_key(|entry| entry.position);
         entries

@@ -539,3 +539,29 @@ async fn own_services_keep_their_entries_through_a_leave_and_a_start() {
     report_troubled(&after, "a");
     assert_eq!(lines(&after, "a")[6..], ["left: leave announced", "joined: this agent started"]);
 }
+
+#[test]
+fn member_flaps_from_its_third_outage_until_they_are_old() {
+    let history = &History::new("a".into());
+    for _ in 0..3 {
+        assert_eq!(history.flapping_members(), []);
+        change(history, "b alive", silent());
+        change(history, "b failed", silent());
+        join(history, Some("b failed"), "b alive");
+    }
+
+    assert_eq!(history.flapping_members(), [("b".into(), 3)]);
+    assert_eq!(flaps::flapping(&history.entries(None), SystemTime::now() + FLAP_WINDOW), []);
+}
+
+#[test]
+fn member_with_a_delayed_return_flaps_until_it_leaves() {
+    let history = &History::new("a".into());
+    for cause in [silent(), Cause::Answered, silent(), Cause::Flapping, Cause::Answered] {
+        change(history, "b alive", cause);
+    }
+    assert_eq!(history.flapping_members(), [("b".into(), 2)]);
+
+    change(history, "b left", Cause::Left);
+    assert_eq!(history.flapping_members(), []);
+}

@@ -5,6 +5,7 @@
 
 mod service_file;
 mod state_reader;
+pub(crate) mod template_reporter;
 
 pub use serfdom_client::remote::{CallError, health, keys, queries, values};
 

@@ -14,9 +14,11 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use self::subscribers::{RecordedCluster, Subscribers};
+use crate::core::Core;
 use crate::core::catalog::LiveCatalog;
 use crate::support::trees::CollectTree;
 use crate::telemetry::Telemetry;
+use crate::templates::failures::{Failures, Renderer, Report};
 use crate::templates::{Outcome, Template, TemplateError, TemplateSettings, follow};
 
 const TARGET: &str = "agent.template";
@@ -39,6 +41,7 @@ struct Shared {
     serf: Serf,
     telemetry: Telemetry,
     catalog: Arc<LiveCatalog>,
+    failures: Failures,
     /// The files of the current templates. Each replacement is a change, even with the same files.
     files: watch::Sender<BTreeSet<String>>,
 }
@@ -66,11 +69,12 @@ impl GroupKey {
 }
 
 impl TemplateRunner {
-    pub(crate) fn new(serf: &Serf, telemetry: &Telemetry, catalog: &Arc<LiveCatalog>) -> Self {
+    pub(crate) fn new(core: &Core) -> Self {
         let shared = Shared {
-            serf: serf.clone(),
-            telemetry: telemetry.clone(),
-            catalog: catalog.clone(),
+            serf: core.node().clone(),
+            telemetry: core.telemetry().clone(),
+            catalog: core.catalog().clone(),
+            failures: core.template_failures().clone(),
             files: watch::Sender::default(),
         };
         Self { shared: Arc::new(shared), tasks: JoinSet::new(), locks: Locks::new() }
@@ -117,9 +121,10 @@ impl TemplateRunner {
         }
     }
 
-    /// Ends the current task, and removes the tasks, locks and metrics that are no longer needed.
+    /// Ends the current task, and removes the tasks, locks, metrics and failures that are no longer needed.
     fn set_files(&mut self, files: BTreeSet<String>) {
         self.shared.telemetry.count(|agent| agent.templates.retain(|file, _| files.contains(file)));
+        self.shared.failures.retain_own(|file| files.contains(file));
         while self.tasks.try_join_next().is_some() {}
         self.locks.retain(|_, lock| Arc::strong_count(lock) > 1);
         self.shared.files.send_replace(files);
@@ -180,6 +185,7 @@ impl Shared {
         let file = &template.settings.to;
         // A reload may have removed the template and its metrics during the update.
         if self.files.borrow().contains(file) {
+            self.failures.record(Renderer::Agent, Report::new(file, outcome.as_ref().err()));
             self.telemetry.count(|agent| {
                 let attempts = agent.templates.entry(file.clone()).or_default();
                 attempts.record(outcome.is_err(), outcome.is_err());

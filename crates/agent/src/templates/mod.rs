@@ -1,7 +1,9 @@
 //! Templates: files that follow the cluster. The agent and `serf render` each implement [`Cluster`].
 
+mod access;
 mod engine;
 mod errors;
+pub(crate) mod failures;
 mod filters;
 mod follow;
 mod functions;
@@ -27,6 +29,7 @@ use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
 use tokio::task::spawn_blocking;
 
+pub(crate) use self::access::{WRITE_REMEDY, access_problem};
 use self::engine::Source;
 pub use self::follow::{follow, update};
 use self::functions::Input;

@@ -156,7 +156,7 @@ pub(super) fn remove_leftovers(target: &Path) {
 }
 
 /// Returns `None` for a missing target.
-fn metadata(target: &Path) -> io::Result<Option<Metadata>> {
+pub(super) fn metadata(target: &Path) -> io::Result<Option<Metadata>> {
     match fs::metadata(target) {
         Ok(found) if found.is_file() || is_stream(&found) => Ok(Some(found)),
         Ok(_) => Err(io::Error::other("not a regular file")),

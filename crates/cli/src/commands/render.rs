@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use serfdom_agent::catalog::{Catalog, Outages, RoundTrips};
-use serfdom_agent::command_line::{SignalKind, listen_for};
+use serfdom_agent::command_line::{SignalKind, TemplateReporter, listen_for};
 use serfdom_agent::remote::StateReader;
-use serfdom_agent::templates::{Cluster, SharedState, Snapshot, Template, TemplateSettings, follow, update};
+use serfdom_agent::templates::{
+    Cluster, SharedState, Snapshot, Template, TemplateError, TemplateSettings, follow, update,
+};
 use tokio::sync::watch;
 
 use super::catalog::{request_catalog, require_complete};
@@ -20,7 +22,8 @@ pub(crate) const COMMAND: Command = Command {
         -to, print the result. With -to, keep that file up to date until interrupted. For members, the agent may also \
         be one of HashiCorp's Serf.\n\
         The file is replaced atomically where possible, and only if it has changed, -needs is met and -check accepts it. It stays as \
-        it is while the agent cannot be reached. SIGHUP makes the command read FILE again.",
+        it is while the agent cannot be reached. SIGHUP makes the command read FILE again. Its failures appear in \
+        `serf doctor`, except with -once.",
     #[rustfmt::skip]
     flags: &[
         Flag::text("to", "PATH").help("Write the result to this file."),
@@ -61,12 +64,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_FACTOR: u32 = 20;
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
-    let template = load(flags)?;
-    let connection = Connection::new(connect(flags).await?);
-    let data = connection.request_data(&template).await?;
-    let latest = Latest { connection, data: Arc::new(data), reachability_changes: 0 };
-    let agent = RemoteAgent(watch::Sender::new(latest));
-    if flags.is_on("dry") || flags.text("to").is_empty() {
+    let prints = flags.is_on("dry") || flags.text("to").is_empty();
+    let started = start(flags).await;
+    if let Err(Failure::Message(error)) = &started
+        && !prints
+        && !flags.is_on("once")
+    {
+        report_failed_start(flags, error).await;
+    }
+
+    let (template, agent) = started?;
+    if prints {
         require_complete(&agent.catalog())?;
         return template.render(&agent).await.map(|text| out.text(text)).map_err(failed("Error"));
     }
@@ -79,19 +87,61 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
 }
 
-async fn write(mut group: [Template; 1], agent: &RemoteAgent, flags: &Flags, out: &mut Output) -> Result {
+async fn start(flags: &Flags) -> Result<(Template, RemoteAgent)> {
+    let template = load(flags)?;
+    let connection = Connection::new(connect(flags).await?);
+    let data = connection.request_data(&template).await?;
+
+    let latest = Latest { connection, data: Arc::new(data), reachability_changes: 0 };
+    Ok((template, RemoteAgent(watch::Sender::new(latest))))
+}
+
+/// Under a service manager, only its journal would have this error.
+async fn report_failed_start(flags: &Flags, error: &str) {
+    let reporter = TemplateReporter::new(&flags.text("to"));
+    reporter.set(Some(&as_template_error(error)));
+
+    if let Ok(Ok(client)) = timeout(PROBE_INTERVAL, reconnect(flags)).await {
+        reporter.send(&client).await;
+    }
+}
+
+fn as_template_error(message: &str) -> TemplateError {
+    TemplateError::Render(message.trim_start_matches("Error: ").to_owned())
+}
+
+async fn write(group: [Template; 1], agent: &RemoteAgent, flags: &Flags, out: &mut Output) -> Result {
     if flags.is_on("once") {
         let outcome = update(&group, agent).await.remove(0);
         let text = group[0].describe(&outcome);
         return outcome.map(|_| out.line(&text)).map_err(|_| failed("Error")(text));
     }
+
+    let reporter = TemplateReporter::new(&flags.text("to"));
+    tokio::select! {
+        result = keep_up_to_date(group, agent, &reporter, flags, out) => result,
+        () = reporter.run(|| agent.0.borrow().connection.client.clone()) => Ok(()),
+    }
+}
+
+async fn keep_up_to_date(
+    mut group: [Template; 1],
+    agent: &RemoteAgent,
+    reporter: &TemplateReporter,
+    flags: &Flags,
+    out: &mut Output,
+) -> Result {
     let mut hangup = listen_for(SignalKind::Hangup).map_err(failed("Error waiting for signals"))?;
+    let mut reload_error = None;
     loop {
         let (changed, changes) = watch::channel(());
-        let follow = follow(&group, agent, changes, |template, outcome, is_news| match outcome {
-            _ if !is_news => {}
-            Ok(_) => out.line(with_time(&template.describe(outcome))),
-            Err(_) => log_error(&template.describe(outcome)),
+        let follow = follow(&group, agent, changes, |template, outcome, is_news| {
+            reporter.set(reload_error.as_ref().or(outcome.as_ref().err()));
+            match outcome {
+                _ if !is_news => {}
+                Ok(_) => out.line(with_time(&template.describe(outcome))),
+                Err(_) => log_error(&template.describe(outcome)),
+            }
         });
         let poll_until_hangup = async {
             tokio::select! {
@@ -100,8 +150,14 @@ async fn write(mut group: [Template; 1], agent: &RemoteAgent, flags: &Flags, out
             }
         };
         tokio::join!(follow, poll_until_hangup);
+
+        reload_error = None;
         match load(flags) {
-            Err(Failure::Message(error)) => log_error(&format!("{error}; keeping the old template")),
+            Err(Failure::Message(error)) => {
+                let error = format!("{error}; keeping the old template");
+                log_error(&error);
+                reload_error = Some(as_template_error(&error));
+            }
             template => group = [template?],
         }
         agent.refresh_state(&group[0]).await;

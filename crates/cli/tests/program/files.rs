@@ -1,7 +1,11 @@
 //! Files that the agent writes: snapshot, keyring and tags.
 
+use serde_json::json;
+
 use crate::agents::{Agent, KEYS, Program};
+use crate::harness::in_process::InProcess;
 use crate::harness::wait::until;
+use crate::service_discovery::run;
 
 /// A number that `serf info` prints.
 fn info(agent: &Agent, key: &str) -> u64 {
@@ -84,6 +88,28 @@ fn missing_keyring_file_is_created_with_the_configured_key() {
     agent.start(&[]);
     agent.wait_log("[INFO] agent: Restored keyring with 1 keys from ring.json");
     assert_eq!(agent.read("ring.json"), format!("[\n  \"{second}\"\n]"));
+}
+
+#[test]
+fn keyring_file_with_a_wrong_first_key_is_named_at_the_start_and_by_the_doctor() {
+    let [wrong, right] = KEYS;
+    let peer = InProcess::start("peer", json!({"encrypt_key": right}));
+    let mut agent =
+        Agent::new(Program::Ours, "new", &["-config-file=config.json", "-keyring-file=ring.json"]);
+    agent.write("config.json", &json!({"encrypt_key": right, "keyring_create": true}).to_string());
+    agent.write("ring.json", &json!([wrong]).to_string());
+
+    agent.start(&[]);
+    agent.wait_log("The configured key is not in use, because ring.json overrides it");
+    until("the doctor names the file", || {
+        run(&agent, "doctor", &peer.gossip).1.contains("whose file ring.json overrides").then_some(())
+    });
+
+    agent.kill();
+    agent.write("ring.json", &json!([right]).to_string());
+    agent.start(&[]);
+    agent.join(&peer);
+    peer.wait_status("new", "alive");
 }
 
 /// Runs `serf tags -set`.

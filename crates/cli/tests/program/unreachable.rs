@@ -126,6 +126,20 @@ fn silent_member_leaves_service_discovery_and_returns() {
     wait_metric(a, "serf_member_failures_total 0");
 }
 
+#[test]
+fn doctor_names_a_flapping_member_while_it_answers() {
+    let Cluster { a, c, .. } = &Cluster::start(Program::Ours);
+    for _ in 0..3 {
+        c.signal("-STOP");
+        wait_file(a, "out", "a;b;");
+        c.signal("-CONT");
+        wait_file(a, "out", "a;b;c;");
+    }
+
+    let (_, report) = run(a, "doctor", "c");
+    assert!(report.contains("flapping: c (") && report.contains("outages in the last 5 minutes"), "{report}");
+}
+
 // Other systems have a `script` with other flags.
 #[cfg(target_os = "linux")]
 #[test]

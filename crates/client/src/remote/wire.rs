@@ -38,6 +38,8 @@ pub mod name {
     pub const SNAPSHOT_SERVICES: &str = "snapshot-services";
     pub const SNAPSHOT_LOCALITY: &str = "snapshot-locality";
 
+    pub const TEMPLATES_REPORT: &str = "templates-report";
+
     pub const TRUST_STATUS: &str = "trust-status";
     pub const TRUST_ACCESS: &str = "trust-access";
     pub const TRUST_ADD: &str = "trust-add";

@@ -101,6 +101,7 @@ fn check_agent_call(access: &Access, call: &AgentCall) -> Result<(), RegistryErr
         | AgentCall::AnnouncedInstances
         | AgentCall::Announcements
         | AgentCall::Locality
+        | AgentCall::ReportTemplate(_)
         | AgentCall::ValueStatus => access.require(Need::AnyToken)?,
 
         AgentCall::Register(service) => access.require_registration(service.effective_id(), &service.name)?,

@@ -11,7 +11,7 @@ use futures_util::stream::{self, BoxStream, SelectAll, StreamExt};
 use socket2::Socket;
 use zeroize::Zeroizing;
 
-pub(crate) use self::system::{files, open_files, process, reaper, restart, socket, systemd};
+pub(crate) use self::system::{files, open_files, process, reaper, restart, socket, systemd, user};
 
 /// Why a Unix socket cannot be bound.
 #[derive(Debug)]

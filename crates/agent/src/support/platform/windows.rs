@@ -151,6 +151,35 @@ pub(crate) mod files {
     }
 }
 
+/// Access lists are not examined, so only a missing path is an error.
+pub(crate) mod user {
+    use std::fs::Metadata;
+    use std::io;
+    use std::path::Path;
+
+    #[derive(Default, derive_more::Display)]
+    #[display("this user")]
+    pub(crate) struct User(());
+
+    impl User {
+        pub(crate) fn owner_of(_: &Path) -> Self {
+            Self::default()
+        }
+
+        pub(crate) fn owns(&self, _: &Metadata) -> bool {
+            true
+        }
+
+        pub(crate) fn check_read(&self, path: &Path) -> io::Result<()> {
+            path.metadata().map(drop)
+        }
+
+        pub(crate) fn check_write(&self, path: &Path) -> io::Result<()> {
+            path.metadata().map(drop)
+        }
+    }
+}
+
 /// Tokio has no Unix sockets on Windows, so no value of these types can exist.
 pub(crate) mod socket {
     use std::io;

@@ -12,6 +12,7 @@ use serfdom_client::remote::wire::{
 
 use crate::api::call::{InvalidCall, decode};
 use crate::core::values::Decision;
+use crate::templates::failures;
 
 /// A call, by the way in which it runs.
 #[derive(Debug)]
@@ -51,6 +52,7 @@ pub(in crate::api::rpc) enum AgentCall {
     Announcements,
     /// Where the agent is, for a template.
     Locality,
+    ReportTemplate(failures::Report),
 
     Register(ServiceSettings),
     /// The service with this ID.
@@ -115,6 +117,7 @@ impl Call {
             name::SERVICES_ANNOUNCED => Self::Agent(AgentCall::AnnouncedInstances),
             name::SNAPSHOT_SERVICES => Self::Agent(AgentCall::Announcements),
             name::SNAPSHOT_LOCALITY => Self::Agent(AgentCall::Locality),
+            name::TEMPLATES_REPORT => Self::Agent(AgentCall::ReportTemplate(decode(body)?)),
 
             name::SERVICES_REGISTER => Self::Agent(AgentCall::Register(decode(body)?)),
             name::SERVICES_DEREGISTER => Self::Agent(AgentCall::Deregister(decode(body)?)),

@@ -17,6 +17,7 @@ use crate::api::call::encode;
 use crate::core::Core;
 use crate::core::local::handle::LocalNode;
 use crate::history::CheckErrors;
+use crate::templates::failures::Renderer;
 
 /// What a call keeps of its client, because it completes even if the connection closes.
 pub(super) struct Caller {
@@ -54,6 +55,10 @@ pub(super) async fn execute(core: &Core, caller: Caller, call: AgentCall) -> Out
         AgentCall::AnnouncedInstances => services::announced_instances(core).await,
         AgentCall::Announcements => services::announcements(core).await,
         AgentCall::Locality => Ok(encode(&*core.catalog().locality())),
+        AgentCall::ReportTemplate(report) => {
+            let renderer = Renderer::Client { token: token.map(str::to_owned) };
+            Ok(encode(&core.template_failures().record(renderer, report)))
+        }
 
         AgentCall::Register(settings) => services::register(local, settings).await,
         AgentCall::Deregister(id) => services::deregister(local, id).await,

@@ -7,6 +7,7 @@ pub(crate) mod reaper;
 pub(crate) mod restart;
 pub(crate) mod socket;
 pub(crate) mod systemd;
+pub(crate) mod user;
 
 use std::io;
 

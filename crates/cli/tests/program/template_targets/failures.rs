@@ -1,0 +1,87 @@
+//! A failing template in `-check-config`, the doctor, the summary for the page, and the metrics.
+
+use std::fs;
+use std::process::{Command, Stdio};
+
+use serde_json::{Value, json};
+
+use crate::agents::Program;
+use crate::harness::host::Host;
+use crate::harness::http;
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
+use crate::service_discovery::{KillOnDrop, address, configured, run};
+
+fn serf(agent: &Host, arguments: &[&str]) -> Command {
+    let mut command = Command::new(Program::Ours.path());
+    command.args(arguments).env("SERF_RPC_ADDR", &agent.rpc).current_dir(agent.path(""));
+    command
+}
+
+fn follow(agent: &Host) -> KillOnDrop {
+    let mut render = serf(agent, &["render", "in", "-to=out", "-wait=1ms"]);
+    KillOnDrop(render.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the program starts"))
+}
+
+/// Waits until the doctor has exactly one finding about templates for each of these texts.
+fn wait_findings(agent: &Host, texts: &[&str]) {
+    until(&format!("the doctor reports {texts:?}"), || {
+        let (is_healthy, report) = run(agent, "doctor", "-format=text");
+        let count = report.matches("template-failing: ").count();
+        assert!(count == 0 || !is_healthy, "{report}");
+        (count == texts.len() && texts.iter().all(|text| report.contains(text))).then_some(())
+    });
+}
+
+fn failing_templates(http: &str) -> Vec<Value> {
+    http::get(http, "/v1/summary").json()["failing_templates"].as_array().expect("a list").clone()
+}
+
+#[test]
+fn each_failing_step_is_reported_until_it_succeeds_or_its_template_is_removed() {
+    let templates = json!([
+        {"from": "names.j2", "to": "missing/write"},
+        {"from": "absent.j2", "to": "render"},
+        {"from": "names.j2", "to": "needs", "needs": {"*": 2}},
+        {"from": "names.j2", "to": "check", "check": "echo rejected; false"},
+        {"from": "names.j2", "to": "then", "then": "false"},
+        {"from": "names.j2", "to": "good"},
+    ]);
+    let agent = configured("node", &json!({"templates": templates}));
+    wait_findings(&agent, &["cannot create", "absent.j2", "too few", ": rejected", "'then' failed"]);
+
+    let listed = failing_templates(&address(&agent, "HTTP"));
+    for file in ["missing/write", "render", "needs", "check", "then"] {
+        assert!(listed.contains(&json!({"file": file, "step": file.rsplit('/').next()})), "{listed:?}");
+    }
+
+    fs::create_dir(agent.path("missing")).expect("created");
+    agent.write("config.json", &json!({"templates": [templates[0]]}).to_string());
+    agent.signal("-HUP");
+    wait_findings(&agent, &[]);
+    assert_eq!(agent.read("missing/write"), "node;");
+}
+
+#[test]
+fn invalid_template_of_serf_render_is_reported_at_its_start_and_at_a_reload() {
+    let (agent, http) = InProcess::with_http("node", json!({}));
+    agent.write("in", "{% if");
+    let failures_after = |flag| {
+        let output = serf(&agent, &["render", "in", "-to=out", flag]).output().expect("the program starts");
+        assert_eq!(output.status.code(), Some(1));
+        failing_templates(&http).len()
+    };
+    assert_eq!(["-once", "-dry"].map(failures_after), [0, 0]);
+    until("a start reports its error", || (failures_after("-wait=1ms") == 1).then_some(()));
+
+    agent.write("in", "good");
+    let render = follow(&agent);
+    until("the file is written", || (agent.read("out") == "good").then_some(()));
+    wait_findings(&agent, &[]);
+
+    for (text, findings) in [("{% if", &["keeping the old template"][..]), ("better", &[])] {
+        agent.write("in", text);
+        Command::new("kill").args(["-HUP", &render.0.id().to_string()]).status().expect("a signal");
+        wait_findings(&agent, findings);
+    }
+}
