@@ -19,8 +19,9 @@ pub(crate) const COMMAND: Command = Command {
         init NAME writes the admin key, and prints an invitation with the role admin for the machine NAME. With -new, \
         it begins a cluster. Otherwise it takes the encryption key from a running agent. Keep a copy of the admin \
         key: without it, no machine can be invited.\n\
-        role NAME creates a role, or replaces all its rights. Each option adds a right, and can be repeated. A \
-        PATTERN is a name, or a prefix followed by *. Quote it for the shell. The role admin has all rights.\n\
+        role NAME creates a role, or replaces all its rights. With -add, the role keeps them. Each other option \
+        gives a right, and can be repeated. A PATTERN is a name, or a prefix followed by *. Quote it for the shell. \
+        The role admin has all rights.\n\
         list prints the roles, the invitations with their members, and the members that are not verified.\n\
         collect frees the room of old deletions, and signs the values that are unsigned.",
     has_trailing_flags: true,
@@ -29,6 +30,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::switch("new").help("For init: begin a new cluster with a new encryption key. It needs no agent."),
         JOIN,
         BIND,
+        Flag::switch("add").help("For role: keep the rights that the role has."),
         Flag::list("service", "PATTERN").help("Allow announcing the services with this name."),
         Flag::list("tag", "PATTERN").help("Allow the tags that match as KEY=VALUE."),
         Flag::list("value", "PATTERN").help("Allow writing and deleting the values with this key."),
@@ -47,6 +49,7 @@ pub(crate) const COMMAND: Command = Command {
     examples: &[
         ("serf trust init -new ops-1 > ops-1.json", "Begin a cluster. Start its first agent with that file."),
         ("serf trust role web -service=web -tag=role=web -value='status/web/*'", "Define a role for web servers."),
+        ("serf trust role web -add -service=api", "Allow one more service."),
         ("serf trust list", "Show which member has which role."),
     ],
     run: |flags, out| block_on(run(flags, out)),
@@ -72,7 +75,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
 /// A right that is given to another verb would be lost silently.
 fn check_flags(flags: &Flags, verb: &str) -> Result {
-    let of_role = RIGHTS.iter().map(|right| (right.to_string(), "role"));
+    let of_role = RIGHTS.iter().map(Right::to_string).chain(["add".to_owned()]).map(|flag| (flag, "role"));
     for (flag, owner) in of_role.chain(["new", "join", "bind"].map(|flag| (flag.to_owned(), "init"))) {
         if verb != owner && flags.given(&flag).is_some() {
             return Err(Failure::Usage(format!("-{flag} belongs to `serf trust {owner}`.")));
@@ -82,14 +85,17 @@ fn check_flags(flags: &Flags, verb: &str) -> Result {
 }
 
 async fn define_role(flags: &Flags, name: &str, out: &mut Output) -> Result {
-    let mut role = Role::new(name);
+    let admin = Admin::connect(flags).await?;
+
+    let mut role = if flags.is_on("add") { current_role(&admin.status, name)? } else { Role::new(name) };
     for right in RIGHTS {
         for pattern in flags.list(&[&right.to_string()]) {
-            role = role.with(right, pattern);
+            if !role.patterns().any(|(other, old)| other == right && old == pattern) {
+                role = role.with(right, pattern);
+            }
         }
     }
 
-    let admin = Admin::connect(flags).await?;
     let record = admin.key.define_role(&role, admin.status.next_role_stamp).map_err(failed("Error"))?;
     let lost = lost_rights(&admin.status, &role);
     if !lost.is_empty() {
@@ -99,7 +105,7 @@ async fn define_role(flags: &Flags, name: &str, out: &mut Output) -> Result {
         require_force(
             flags,
             members,
-            &format!("replaces the whole role, and takes {} from", lost.join(" ")),
+            &format!("replaces the whole role, because it lacks -add, and takes {} from", lost.join(" ")),
         )?;
     }
 
@@ -107,6 +113,20 @@ async fn define_role(flags: &Flags, name: &str, out: &mut Output) -> Result {
     out.line_unless_json(format!("==> The role '{name}' is in effect."));
     print_signed(&added, "that its members may no longer write", out);
     finish(&added, out)
+}
+
+fn current_role(status: &Status, name: &str) -> Result<Role> {
+    let Some(rights) = status.roles.get(name) else {
+        return Err(format!("There is no role '{}'. To create it, omit -add.", escape_control(name)).into());
+    };
+
+    let mut role = Role::new(name);
+    for right in RIGHTS {
+        for pattern in rights.get(&right.to_string()).into_iter().flatten() {
+            role = role.with(right, pattern);
+        }
+    }
+    Ok(role)
 }
 
 /// The flags of the current role that the new one does not cover.

@@ -48,6 +48,22 @@ fn name_has_one_role_and_an_agent_keeps_its_own_invitation() {
 }
 
 #[test]
+fn add_keeps_the_rights_of_a_role_and_repeats_none() {
+    let ops = new_cluster(json!({}));
+    let mut wanted = trust_list(&ops)["roles"].clone();
+    wanted["web"]["service"] = json!(["web", "worker"]);
+
+    for _ in 0..2 {
+        succeed(&ops, "trust role web -add -service=worker");
+        assert_eq!(trust_list(&ops)["roles"], wanted);
+    }
+
+    assert_refused(&ops, "trust role wbe -add -service=api", "There is no role 'wbe'");
+    assert_refused(&ops, "trust role admin -add -service=api", "cannot be changed");
+    assert_refused(&ops, "trust list -add", "-add belongs to `serf trust role`");
+}
+
+#[test]
 fn narrowing_a_role_or_revoking_a_group_needs_force_while_it_has_members() {
     let ops = new_cluster(json!({}));
     let web = start_member(&ops, machine("web-1", &invite(&ops, "web-*"), json!({})));
