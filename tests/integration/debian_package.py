@@ -35,6 +35,10 @@ def fresh_installation_is_local_and_purge_keeps_only_edits(node, peer):
     node.expect(f"{AGENT_USER}; systemctl is-enabled serf", "serf enabled")
     node.expect("findmnt -N $(systemctl show -P MainPID serf) -no VFS-OPTIONS / | cut -d, -f1", "ro")
     node.run("cd /usr/share; ls man/man1/serf-agent.1.gz bash-completion/completions/serf zsh/*/_serf fish/*/serf.fish")
+    node.run("cd /usr/share/serfdom; ls serf.rules.yml grafana-dashboard.json")
+    node.run("""cd /usr/share/doc/serfdom; zgrep 'Upgrade steps' changelog.gz
+        zgrep -F "$(dpkg-query -W -f 'serfdom (${Version})' serfdom)" changelog.Debian.gz
+        dpkg-query -W -f '${Maintainer}' serfdom | grep -E '^[^<]+ <.+@.+>$'""")
 
     node.write("/etc/serf/names.j2", "{% for member in members() %}{{ member.name }}{% endfor %}")
     node.write("/etc/serf/names.env", """TO=/etc/names\nCHECK='test -s "$SERF_FILE"'\nTHEN='cp /etc/names /etc/copy'\n""")
@@ -53,16 +57,24 @@ def fresh_installation_is_local_and_purge_keeps_only_edits(node, peer):
     peer.expect("serf members -name=web-0 | awk '{print $3}'", "left")
     node.run(INSTALL)
     expect_cluster(node, peer, "web-0")
-    # The socket of docs/debian.md hides the keys from other users. The error of a command leads root to it.
-    socket = "SERF_RPC_ADDR=unix:/run/serf/rpc.sock"
+    # The socket of docs/debian.md hides the keys from other users.
     node.write("/etc/serf/socket.json", {"rpc_addr": "unix:/run/serf/rpc.sock"}, "644")
     node.run("systemctl restart serf")
-    assert socket in node.run("! script -qec 'serf members' /dev/null")
-    node.expect(f"{socket} serf keys -list | grep -cF {KEY}", "1")
-    assert "permission denied" in node.run(f"! {socket} runuser -u daemon -- serf keys -list")
+    node.expect(f"serf keys -list | grep -cF {KEY}", "1")
+    assert "permission denied" in node.run("! runuser -u daemon -- serf keys -list")
     node.run(f"systemctl stop serf; {INSTALL} --reinstall")
     node.expect("systemctl show -P ActiveState serf", "inactive")
     node.run("apt purge -y serfdom; grep web-0 /etc/serf/agent.json")
+
+
+def checks_see_other_processes_and_can_compile_code(node, _peer):
+    node.run(INSTALL)
+    # mmap of x86-64, for memory that is writable and executable. Java and Node.js do not start without it.
+    commands = {"process": "pgrep -x nginx", "compiler": "perl -e 'exit(syscall(9, 0, 4096, 7, 0x22, -1, 0) == -1)'"}
+    services = [{"name": name, "port": 80, "checks": [{"run": command, "every": "1s"}]} for name, command in commands.items()]
+    node.write("/etc/serf/checks.json", {"services": services}, "644")
+    node.run("systemctl reload serf")
+    node.expect("(serf services process; serf services compiler) | grep -c passing", "2")
 
 
 def upgrade_from_debian_keeps_cluster_and_permissions(node, peer):
@@ -153,7 +165,7 @@ def main():
     with image_and_network(__doc__) as package:
         tests = [upgrade_from_debian_keeps_cluster_and_permissions, fresh_installation_is_local_and_purge_keeps_only_edits,
                  upgrade_with_dpkg_keeps_user_and_flags_of_a_drop_in, disabled_service_stays_disabled,
-                 restart_completes_a_running_handler_and_keeps_the_drain]
+                 restart_completes_a_running_handler_and_keeps_the_drain, checks_see_other_processes_and_can_compile_code]
         with ThreadPoolExecutor(len(tests)) as pool:
             print(*pool.map(lambda test: run_test(test, package), tests), sep="\n")
 
