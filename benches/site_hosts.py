@@ -24,7 +24,8 @@ def guide_block(language: str) -> str:
 
 def proxy_config() -> str:
     """HAProxy's configuration, without retries: they would hide a server that is listed but unreachable."""
-    return guide_block("haproxy").replace("option redispatch 1", "retries 0")
+    on_own_ports = guide_block("haproxy").replace("bind :8002", "bind :80").replace("serf:80", f"serf:{WEB_PORT}")
+    return on_own_ports.replace("option redispatch 1", "retries 0")
 
 
 class Host:

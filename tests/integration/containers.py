@@ -115,7 +115,7 @@ class Load:
 
 
 def start_cluster(program):
-    """The cluster of docs/three-machines.md, after its last step."""
+    """The first two machines of docs/three-machines.md."""
     admin = Machine(program, 1, {"data_dir": "data", "http_addr": "0.0.0.0:7374"})
     admin.settings |= json.loads(admin.command("trust init -new n1"))
     admin.start()
@@ -153,7 +153,7 @@ def start_shop(watcher, name):
 def role_must_allow_the_service(admin, watcher):
     start_shop(watcher, "shop-1")
     watcher.await_line("container 'shop-1', service 'shop-1:8080': Permission denied")
-    admin.command(as_printed("trust role web -service=web -service=shop -tag=role=web"))
+    admin.command(as_printed("trust role web -add -service=shop"))
     await_status(admin, "shop-1:8080", "passing")
 
 

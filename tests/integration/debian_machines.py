@@ -16,7 +16,7 @@ from pathlib import Path
 from harness import HASHICORP, TIMEOUT, UNAVAILABLE
 
 BASE = Path(__file__).resolve().parents[2] / "target/debian-base"
-# The containers reach no mirror, so the system already has the packages that three_machines.py needs.
+# The system already has the packages that all machines need.
 # debootstrap does not find the provider of logind for polkitd by itself.
 PACKAGES = ["systemd-sysv", "dbus", "adduser", "procps", "ufw", "nginx", "bind9-dnsutils", "curl", "polkitd", "libpam-systemd"]
 ROOT = BASE / f"{'+'.join(PACKAGES)}.tar"
@@ -25,7 +25,7 @@ NAME = f"serfdom-debian-{os.getpid()}"
 
 # The container is not privileged: /proc/sys and /sys are read-only. SYS_ADMIN lets systemd apply the restrictions of the unit.
 SYSTEMD_OPTIONS = "--cap-add SYS_ADMIN --security-opt apparmor=unconfined --cgroupns private --tmpfs /run -e container=docker"
-BOOT = """set -e
+BOOT = """
 systemctl -q mask systemd-sysctl systemd-binfmt systemd-modules-load systemd-pstore systemd-random-seed getty.target \
     timers.target proc-sys-fs-binfmt_misc.automount proc-sys-fs-binfmt_misc.mount
 echo 'Dpkg::Use-Pty false;' >/etc/apt/apt.conf.d/no-progress
@@ -77,20 +77,20 @@ class Container:
 
 
 @contextmanager
-def container(name, options, command):
+def container(name, options, command, network=NAME):
     created = Container(name)
     try:
-        run(f"docker run -d --name {created.name} --hostname {name} --network {NAME} {options} {NAME} {command}")
+        run(f"docker run -d --name {created.name} --hostname {name} --network {network} {options} {NAME} {command}")
         yield created
     finally:
-        run(f"docker rm -f {created.name}")
+        run(f"docker rm -f -v {created.name}")
 
 
 @contextmanager
-def machine(name, files, options=""):
+def machine(name, files, options="", network=NAME, before_boot=""):
     """A container that has booted. `files` maps names in its working directory to paths on the host."""
     mounts = " ".join(f"-v {shlex.quote(str(path))}:/mnt/{file}:ro" for file, path in files.items())
-    with container(name, f"{SYSTEMD_OPTIONS} {mounts} {options}", f"sh -c {shlex.quote(BOOT)}") as node:
+    with container(name, f"{SYSTEMD_OPTIONS} {mounts} {options}", f"sh -ec {shlex.quote(before_boot + BOOT)}", network) as node:
         node.await_boot()
         try:
             yield node
@@ -114,14 +114,11 @@ def build_base():
 
 
 @contextmanager
-def image_and_network(usage, network_options=""):
-    """Creates the image and a network without a route to the outside. Yields the package from the command line."""
-    if len(sys.argv) != 2:
-        sys.exit(usage)
-    package = Path(sys.argv[1]).resolve(strict=True)
+def image(programs):
+    """Creates the image. Skips the test if the host lacks one of these further programs."""
     try:
         assert os.geteuid() == 0, "the test needs root"
-        for program in "debootstrap", "docker", HASHICORP:
+        for program in "debootstrap", "docker", *programs:
             assert shutil.which(program), f"{program} is not installed"
         run("docker info")
     except AssertionError as error:
@@ -131,9 +128,21 @@ def image_and_network(usage, network_options=""):
     if not ROOT.exists():
         build_base()
 
-    with ExitStack() as cleanup:
-        run(f"docker import {shlex.quote(str(ROOT))} {NAME}", timeout=300)
-        cleanup.callback(run, f"docker rmi {NAME}")
-        run(f"docker network create --internal {network_options} {NAME}")
+    run(f"docker import {shlex.quote(str(ROOT))} {NAME}", timeout=300)
+    try:
+        yield
+    finally:
+        run(f"docker rmi {NAME}")
+
+
+@contextmanager
+def image_and_network(usage):
+    """Creates the image and a network without a route to the outside. Yields the package from the command line."""
+    if len(sys.argv) != 2:
+        sys.exit(usage)
+    package = Path(sys.argv[1]).resolve(strict=True)
+
+    with image([HASHICORP]), ExitStack() as cleanup:
+        run(f"docker network create --internal {NAME}")
         cleanup.callback(run, f"docker network rm {NAME}")
         yield package

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs docs/guides/deploys.md as printed, behind Caddy and under load. See README.md."""
+"""Runs docs/guides/deploys.md behind Caddy and under load. See README.md."""
 
 import json
 import os
@@ -12,10 +12,10 @@ import time
 from pathlib import Path
 
 from harness import HASHICORP, get, isolate, run, start, until, write
-from run import as_printed, behind_proxy, no_request_lost, paste
+from run import as_printed, behind_proxy, no_request_lost, paste, paste_deploy
 
 DEPLOY = "serf query -service=web -at-a-time=1 -stop-on-failure deploy v17"
-AGENT = "serf agent -config-dir=/etc/serf -encrypt-file=/etc/serf/key -retry-join=ADDRESS"
+AGENT = "serf agent -config-dir=/etc/serf -encrypt-file=/etc/serf/key -retry-join=10.0.0.100"
 
 # Stands in for systemd. As with a simple unit, it returns before the new process accepts connections.
 SYSTEMCTL = """#!/bin/sh
@@ -42,7 +42,7 @@ def start_server(number):
           f" events {{}} http {{ access_log off; server {{ listen 8080; return 200 {name}; }} }}")
     run(f"SERF_SELF_NAME={name} {inside} systemctl start my-app")
     until(name, lambda: get(f"http://10.0.0.{number}:8080"), name)
-    start(name, f"{inside} {as_printed(AGENT).replace('ADDRESS', '10.0.0.100')} -node={name}")
+    start(name, f"{inside} {AGENT} -node={name}")
 
 
 def processes(count):
@@ -155,8 +155,9 @@ def isolated(serf):
     os.environ.update(PATH=f"{directory}/bin:{path}", HOME=directory, LC_ALL="C.UTF-8")
 
     # `paste` removes Caddy's retries, which would hide a stopped server.
-    for file in ["serf/web.json", "serf/deploy.json", "serf/deploy.sh", "caddy/Caddyfile"]:
-        paste(f"/etc/{file}")
+    paste("/etc/caddy/Caddyfile", ":8003", ":80")
+    as_printed("3 s are enough for\n[Caddy]")
+    paste_deploy(pause=3)
     run("umask 077; serf keygen > /etc/serf/key")
     start("lb", "serf agent -node=lb -bind=10.0.0.100 -encrypt-file=/etc/serf/key -dns-addr=:8600")
     until("the agent", lambda: "lb" in run("serf members"), True)

@@ -20,6 +20,17 @@ while true; do sleep 1000 & wait; done
 """
 
 
+def pack_image():
+    """Adds the application to the folder `image`, and packs that as image.tar."""
+    busybox = shutil.which("busybox")
+    write("image/app", APPLICATION)
+    write("image/www/cgi-bin/finish", "#!/bin/sh\necho Content-Length: 0; echo; touch /finished\n")
+    run(f"mkdir image/bin && cp -L --parents {busybox} $(ldd {busybox} | grep -o '/[^ ]*') image")
+    for name in "sh", "hostname", "httpd", "rm", "sleep", "touch", "wget":
+        os.symlink(busybox, f"image/bin/{name}")
+    run("tar -C image -cf image.tar .")
+
+
 @contextmanager
 def private_system():
     """Hides the files of this machine's own engines, and packs the image. Yields the name of a control group for the containers."""
@@ -30,14 +41,7 @@ def private_system():
         del os.environ[variable]
     os.environ["DOCKER_CONFIG"] = os.path.abspath("client")
     write("client/config.json", "{}")
-
-    busybox = shutil.which("busybox")
-    write("image/app", APPLICATION)
-    write("image/www/cgi-bin/finish", "#!/bin/sh\necho Content-Length: 0; echo; touch /finished\n")
-    run(f"mkdir image/bin && cp -L --parents {busybox} $(ldd {busybox} | grep -o '/[^ ]*') image")
-    for name in "sh", "hostname", "httpd", "rm", "sleep", "touch", "wget":
-        os.symlink(busybox, f"image/bin/{name}")
-    run("tar -C image -cf image.tar .")
+    pack_image()
 
     group = f"serf-{Path.cwd().name}"
     try:

@@ -11,7 +11,7 @@ from urllib.request import Request
 
 from consul_cluster import start_cluster
 from harness import HTTP, TIMEOUT, get, isolate, run, until, write
-from run import block
+from run import block, nginx_template
 
 TEXT = "a/b@[c] #{{ 1 }};\"\\\x1b[2J\nforged"
 URL = "https://example.test/a"
@@ -33,7 +33,7 @@ def assert_escaped(what, output):
 
 def proxies_accept_the_templates_of_the_guide(serf):
     for name, check, ports in ("haproxy.cfg", "haproxy -c -f", ["80", "82", "83"]), ("nginx.conf", "nginx -e stderr -t -c", ["80", "83"]):
-        write("template", block(f"/etc/serf/{name}.j2"))
+        write("template", nginx_template() if name == "nginx.conf" else block(f"/etc/serf/{name}.j2"))
         rendered = run(f"{serf} render template")
         assert sorted(re.findall(r":(\d+) weight.1\b", rendered)) == ports, rendered
 

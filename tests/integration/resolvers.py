@@ -68,11 +68,11 @@ def own_addresses_and_members_receive_records_over_udp():
     assert re.search(r"flags:[ a-z]* tc", dig(f"-b {STRANGER} @{AGENT} -p 8600 +ignore web.role.serf", REMOTE))
     expect(f"-b {STRANGER} @{AGENT} -p 8600 web.role.serf", [MEMBER], REMOTE)
 
-    write("haproxy.cfg", block("/etc/haproxy/haproxy.cfg").replace("127.0.0.1:8600", f"{AGENT}:8600"))
+    write("haproxy.cfg", block("/etc/haproxy/haproxy.cfg", "load-balancer").replace("127.0.0.1:8600", f"{AGENT}:8600"))
     write("www/index.html", "web-1")
     web_server = f"{REMOTE} {sys.executable} -m http.server -d www 8080"
     with running("web", web_server), running("haproxy", "haproxy -f haproxy.cfg"):
-        until("HAProxy", lambda: get("http://127.0.0.1/"), "web-1")
+        until("HAProxy", lambda: get("http://127.0.0.1:8002/"), "web-1")
 
 
 def queries_of_rfc_8906_get_their_responses():

@@ -4,6 +4,7 @@
 import json
 import os
 import re
+import shlex
 import shutil
 import signal
 import socket
@@ -20,7 +21,11 @@ GUIDES = Path(__file__).resolve().parents[2] / "docs/guides"
 REQUIRED = "ansible caddy curl dig dnsmasq haproxy hey ip memcached nginx nutcracker pgrep prometheus unbound".split()
 # The configuration files of the agents.
 WEB_SERVER = "web cache deploy flags"
-LOAD_BALANCER = "haproxy nginx dns dnsmasq twemproxy hosts http failover"
+LOAD_BALANCER = "haproxy.cfg nginx.conf dnsmasq.hosts nutcracker.yml hosts http failover"
+WEB_SETTINGS = {"tags": {"role": "web"}, "services": [
+    {"name": "web", "port": 8080, "checks": [{"http": "http://127.0.0.1:8080/", "every": "1s"}]},
+    {"name": "api", "port": 9000, "checks": [{"tcp": "127.0.0.1:9000", "every": "1s"}]},
+]}
 
 # Stands in for systemd: it starts a program, or reloads it with the signal that Debian's unit uses.
 SYSTEMCTL = """#!/bin/sh
@@ -38,8 +43,8 @@ esac
 """
 
 
-def pages():
-    return "".join(page.read_text() for page in GUIDES.glob("*.md"))
+def pages(guide="*"):
+    return "".join(page.read_text() for page in GUIDES.glob(f"{guide}.md"))
 
 
 def as_printed(command):
@@ -47,9 +52,9 @@ def as_printed(command):
     return command
 
 
-def block(label):
+def block(label, guide="*"):
     """The code block of a guide that follows this file name."""
-    [text] = re.findall(rf"`{re.escape(label)}`:\n\n```\w+\n(.*?)```", pages(), re.S)
+    [text] = re.findall(rf"`{re.escape(label)}`:\n\n```\w+\n(.*?)```", pages(guide), re.S)
     # Retries would hide a stopped server that a proxy still lists.
     text = text.replace("option redispatch 1", "retries 0").replace("lb_retries 3", "")
     return text.replace("proxy_pass", "proxy_next_upstream off; proxy_pass").replace("}};", "}} max_fails=0;")
@@ -57,6 +62,35 @@ def block(label):
 
 def paste(path, old="", new=""):
     write(path, block(path).replace(old, new))
+
+
+def paste_deploy(pause):
+    """The files of a web server, whose application is my-app on port 8080."""
+    write("/etc/serf/web.json", json.dumps(WEB_SETTINGS))
+    paste("/etc/serf/deploy.json")
+    script = block("/etc/serf/deploy.sh").replace("nginx", "my-app").replace("127.0.0.1/", "127.0.0.1:8080/")
+    write("/etc/serf/deploy.sh", script.replace("sleep 10", f"sleep {pause}"))
+
+
+def paste_template(name, **changes):
+    """Gives the agent a template that the guide gives to serf-render@NAME."""
+    settings = {key.lower(): value for key, value in (word.split("=", 1) for word in shlex.split(block(f"/etc/serf/{name}.env")))}
+    for flag, value in re.findall(r"-([\w-]+)=(\S+)", settings.pop("options", "")):
+        settings[flag.replace("-", "_")] = value
+    if "needs" in settings:
+        selector, count = settings["needs"].split(":")
+        settings["needs"] = {selector: int(count)}
+
+    paste(f"/etc/serf/{name}.j2")
+    write(f"/etc/serf/{name}.json", json.dumps({"templates": [{"from": f"/etc/serf/{name}.j2", **settings, **changes}]}))
+
+
+def nginx_main_file(http):
+    return f"user www-data; pid /run/nginx.pid; events {{}} http {{\n{http}}}\n"
+
+
+def nginx_template():
+    return nginx_main_file(block("/etc/serf/nginx.conf.j2"))
 
 
 class WebServer:
@@ -85,7 +119,7 @@ class WebServer:
     def start_agent(self):
         # `ip netns exec` gives each agent its own mounts, and so its own data directory.
         command = f"mount --bind {self.name}-data /var/lib/serf && exec {agent(self.name, WEB_SERVER)}"
-        self.agent = start(self.name, f"{self.inside} sh -c '{command} -retry-join=10.0.0.100'")
+        self.agent = start(self.name, f"{self.inside} sh -c '{command} -data-dir=/var/lib/serf -retry-join=10.0.0.100'")
 
     def flags(self):
         """The file that the application has loaded last."""
@@ -101,7 +135,7 @@ class WebServer:
 
 def agent(name, files):
     flags = " ".join(f"-config-file=/etc/serf/{file}.json" for file in files.split())
-    return f"serf agent -node={name} -log-level=debug {flags} {as_printed('-encrypt-file=/etc/serf/key')}"
+    return f"serf agent -node={name} -log-level=debug {flags} -encrypt-file=/etc/serf/key"
 
 
 def numbers(text):
@@ -135,25 +169,25 @@ def behind_twemproxy():
 
 def start_programs():
     """Starts the agent of the load balancer and all programs. Returns how to ask each for its web servers."""
-    for file in "haproxy.cfg.j2 dnsmasq.hosts.j2 nutcracker.yml.j2 hosts.j2 app.env.j2 flags.env.j2 takeover.sh".split():
+    for name in "haproxy.cfg nginx.conf dnsmasq.hosts nutcracker.yml hosts".split():
+        paste_template(name)
+    paste_template("flags", to="/var/lib/serf/flags.env", then="systemctl reload my-app")
+    for file in "cache.json failover.json database.j2".split():
         paste(f"/etc/serf/{file}")
-    for file in "dnsmasq.d/serf.conf dnsmasq.d/hosts.conf traefik/routers.yml ansible/serf".split():
+    for file in "dnsmasq.d/serf.conf dnsmasq.d/hosts.conf traefik/routers.yml ansible/serf caddy/Caddyfile".split():
         paste(f"/etc/{file}")
-    for file in f"{WEB_SERVER} {LOAD_BALANCER}".split():
-        paste(f"/etc/serf/{file}.json")
+    paste("/etc/serf/takeover.sh", "logger -t takeover", "echo")
+    paste_deploy(pause=0)
     run("umask 077; serf keygen > /etc/serf/key")
-    paste("/etc/serf/deploy.sh", "sleep 3", "sleep 0")
-    # All programs share one address here, so they need different ports.
-    paste("/etc/serf/nginx.conf.j2", "listen 80", "listen 81")
-    write("haproxy-dns.cfg", block("/etc/haproxy/haproxy.cfg").replace(":80", ":82"))
-    paste("/etc/caddy/Caddyfile", ":80", ":83")
-    traefik = block("/etc/traefik/traefik.yml").replace(":80", ":84")
-    write("/etc/traefik/traefik.yml", traefik + "global: { checkNewVersion: false }\n")
+    write("/etc/serf/http.json", block("/etc/serf/http.json", "recipes"))
+    write("/etc/nginx/nginx.conf", nginx_main_file("include conf.d/serf.conf;"))
+    write("haproxy-dns.cfg", block("/etc/haproxy/haproxy.cfg", "load-balancer"))
+    write("/etc/traefik/traefik.yml", block("/etc/traefik/traefik.yml") + "global: { checkNewVersion: false }\n")
     write("unbound.conf", block("/etc/unbound/unbound.conf.d/serf.conf") + "server:\n port: 54\n do-ip6: no\n")
-    write("prometheus.yml", block("/etc/prometheus/prometheus.yml") + block("scrape_configs"))
+    write("prometheus.yml", "scrape_configs:\n" + block("/etc/prometheus/prometheus.yml", "recipes") + block("scrape_configs", "recipes"))
 
     start("dnsmasq", "dnsmasq -k --no-resolv --no-hosts --conf-dir=/etc/dnsmasq.d --pid-file=/run/dnsmasq.pid")
-    start("lb", agent("lb", LOAD_BALANCER) + " -bind=10.0.0.100")
+    start("lb", agent("lb", LOAD_BALANCER) + " -bind=10.0.0.100 -dns-addr=:8600")
     until("the agent", lambda: "lb" in run("serf members"), True)
     start("haproxy-dns", "haproxy -f haproxy-dns.cfg")
     start("caddy", "caddy run --config /etc/caddy/Caddyfile")
@@ -168,17 +202,17 @@ def start_programs():
         "dnsmasq, forwarding": printed_by(f"{dig} web.service.serf"),
         "Unbound, stub zone": printed_by(f"{dig} -p 54 web.service.serf SRV"),
         "dnsmasq, template": printed_by(f"{dig} www.example.internal"),
-        "HAProxy, template": behind_proxy(80),
-        "nginx, template": behind_proxy(81),
-        "HAProxy, server-template": behind_proxy(82),
-        "Caddy, dynamic srv": behind_proxy(83),
+        "HAProxy, template": behind_proxy(8000),
+        "nginx, template": behind_proxy(8001),
+        "HAProxy, server-template": behind_proxy(8002),
+        "Caddy, dynamic srv": behind_proxy(8003),
         "Prometheus, http_sd": scraped_by("web"),
         "Prometheus, dns_sd": scraped_by("web-dns"),
         "Ansible": printed_by("ansible -i /etc/ansible/serf service_web --list-hosts"),
     }
     if shutil.which("traefik"):
         start("traefik", "traefik")
-        programs["Traefik"] = behind_proxy(84)
+        programs["Traefik"] = behind_proxy(8004)
     else:
         print("skipped: Traefik is not installed")
     return programs
@@ -225,7 +259,7 @@ def workers(proxy):
 
 def until_both_proxies_use(wanted):
     """A proxy that lags behind would apply this change in the middle of its own test."""
-    for name, port in ("HAProxy", 80), ("nginx", 81):
+    for name, port in ("HAProxy", 8000), ("nginx", 8001):
         until(name, behind_proxy(port), wanted)
 
 
@@ -249,16 +283,16 @@ def drain_under_load(name, port, server):
 
 def stop_apis_under_load(first, *others):
     """The API stops on one machine, and then on all. The web servers stay."""
-    until("the APIs", behind_proxy(80, "/api/"), {1, 2, 3})
-    with no_request_lost("HAProxy while the APIs stop", 80):
+    until("the APIs", behind_proxy(8000, "/api/"), {1, 2, 3})
+    with no_request_lost("HAProxy while the APIs stop", 8000):
         first.api.kill()
         until("HAProxy without one API", lambda: numbers(run("grep :api /etc/haproxy/haproxy.cfg")), {2, 3})
-        until("the other APIs", behind_proxy(80, "/api/"), {2, 3})
+        until("the other APIs", behind_proxy(8000, "/api/"), {2, 3})
         for server in others:
             server.api.kill()
         until("HAProxy without APIs", lambda: ":api" in Path("/etc/haproxy/haproxy.cfg").read_text(), False)
-        assert status("http://127.0.0.1/api/") == "503"
-        until("the web servers", behind_proxy(80), {1, 2, 3})
+        assert status("http://127.0.0.1:8000/api/") == "503"
+        until("the web servers", behind_proxy(8000), {1, 2, 3})
 
 
 def remove_last_server(programs, servers):
@@ -266,7 +300,7 @@ def remove_last_server(programs, servers):
     polling = {name: programs[name] for name in ["Prometheus, http_sd", "Prometheus, dns_sd", "Ansible"]}
     follow(polling, "last drain", lambda: servers[1].serf("drain on"), set())
     if "Traefik" in programs:
-        until("Traefik without available servers", lambda: status("http://127.0.0.1:84/"), "503")
+        until("Traefik without available servers", lambda: status("http://127.0.0.1:8004/"), "503")
         follow({"Traefik": programs["Traefik"]}, "return", lambda: servers[1].serf("drain off"), {2})
 
     run("serf force-leave -prune web-3")
@@ -274,7 +308,7 @@ def remove_last_server(programs, servers):
         server.serf("leave")
         server.agent.wait()
     if "Traefik" in programs:
-        until("Traefik without services", lambda: status("http://127.0.0.1:84/"), "404")
+        until("Traefik without services", lambda: status("http://127.0.0.1:8004/"), "404")
 
 
 def flag_reaches_machine_that_was_down(running, down):
@@ -301,14 +335,14 @@ def scenario():
     one, two, three = map(WebServer, [1, 2, 3])
     follow(with_cache, "start", lambda: (one.start_agent(), two.start_agent()), {1, 2})
     times = {"join": follow(with_cache, "join", three.start_agent, {1, 2, 3})}
-    drain_under_load("HAProxy", 80, three)
-    drain_under_load("nginx", 81, three)
+    drain_under_load("HAProxy", 8000, three)
+    drain_under_load("nginx", 8001, three)
     stop_apis_under_load(one, two, three)
 
     output = run(as_printed("serf query -service=web -at-a-time=1 -stop-on-failure deploy v17"))
     assert output.count("running v17") == 3, output
     one.serf("tags -set db=primary -set 'db_name={{ 6 * 7 }}; $(false)'")
-    until("app.env", lambda: run('eval "$(serf render /etc/serf/app.env.j2)"; echo "$DATABASE_NAME"'),
+    until("database.j2", lambda: run('eval "$(serf render /etc/serf/database.j2)"; echo "$DATABASE_NAME"'),
           "{{ 6 * 7 }}; $(false)\n")
     output = run("ansible -i /etc/ansible/serf web-1 -m debug -a 'msg={{serf_tags.db_name}}'")
     assert "{{ 6 * 7 }}" in output, f"Ansible has evaluated a tag: {output}"
@@ -322,7 +356,7 @@ def scenario():
     times["drain"] = follow(with_cache, "drain", lambda: one.serf("drain on"), {2, 3})
     times["crash"] = follow(with_cache, "crash", three.crash, {2})
     until("/etc/hosts", printed_by("getent -s files hosts"), {1, 2})
-    until("Prometheus with all=true", scraped_by("node"), {1, 2, 3})
+    until("Prometheus with all=true", scraped_by("members"), {1, 2, 3})
     until("failover", lambda: "lb takes over 10.0.0.3" in Path("lb.log").read_text(), True)
 
     flag_reaches_machine_that_was_down(two, three)

@@ -1,156 +1,158 @@
 #!/usr/bin/env python3
-"""Follows docs/three-machines.md word for word, in three containers with systemd and a closed firewall.
+"""Follows docs/three-machines.md and then each guide word for word, on one cluster under systemd. It needs root.
 
-Usage, as root: three_machines.py PACKAGE.deb
-
-The bold text of the page selects the machines for the code blocks that follow it, copies invitations, or switches a machine off
-or on. An `sh` block runs once. A command in a `console` block is repeated until it prints what the page shows.
+guide_steps.py describes how a page is read. Without a package, the test only checks that each block is run or has a reason.
 """
 
+import argparse
 import json
 import re
-import shlex
+import shutil
+import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import chdir
 from pathlib import Path
 
-from debian_machines import image_and_network, machine, run
-from harness import until
-from run import as_printed, block
+from debian_machines import image, run
+from engines import IMAGE, pack_image
+from guide_machines import machines, mirror
+from guide_reader import await_output, enter, follow, follow_block
+from guide_steps import NAMES, steps
 
-PAGE = Path(__file__).resolve().parents[2] / "docs/three-machines.md"
-ADDRESSES = {"web-1": "10.0.0.1", "web-2": "10.0.0.2", "web-3": "10.0.0.3"}
-# The host gets no address in this network, so its own routes to 10.0.0.0/24 stay in force.
-NETWORK = "--subnet 10.0.0.0/24 --gateway 10.0.0.254 -o com.docker.network.bridge.inhibit_ipv4=true"
-# ufw needs NET_ADMIN. A reboot ends the container, and Docker starts it again.
-OPTIONS = "--cap-add NET_ADMIN --restart unless-stopped"
-STEP = re.compile(r"^```(?P<language>\w*)\n(?P<code>.*?)^```|\*\*(?P<bold>.+?)\*\*", re.DOTALL | re.MULTILINE)
-BOOTED_AT = "systemctl show -P UserspaceTimestampMonotonic"
-
-
-def comparable(output):
-    """The words of each line, without what differs between runs: times, and the member that was first to report."""
-    output = re.sub(r"[\d-]+T[\d:.]+Z|\d\d:\d\d:\d\d", "TIME", output)
-    output = re.sub(r"reported by web-\d", "reported by MEMBER", output)
-    return [line.split() for line in output.strip().splitlines()]
-
-
-def enter(node, commands):
-    """Runs commands in a new login shell on a terminal, and returns their output."""
-    shell = f"bash -e -o pipefail -l -c {shlex.quote(commands)}"
-    return run(f"docker exec -t -e NO_COLOR=1 -w /mnt {node.name} {shell}")
+DOCS = Path(__file__).resolve().parents[2] / "docs"
+# In the order of the run.
+GUIDES = ["load-balancer", "deploys", "dns", "recipes", "containers", "two-sites"]
+GUIDES_NOT_RUN = {"kubernetes": "its cluster consists of pods, and has its own test"}
+# The beginning of each block, and the reason.
+BLOCKS_NOT_RUN = {
+    "deploys": {
+        "[1/3] web-1 failed: not in service": "a sample of output",
+        "$ serf query -service=web -at-a-time=1 deploy": "it needs a broken server; deploy.py has one",
+        "[1/3] web-1 ok": "a sample of output; deploy.py causes this failure",
+    },
+    "recipes": {"- job_name: web-dns": "it needs a resolver from another guide; run.py runs it"},
+}
+# A machine in a container may not set Podman's default limits.
+PODMAN_LIMITS = '[containers]\npids_limit = 0\ndefault_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]\n'
 
 
-def reboot(node):
-    before = node.run(BOOTED_AT)
-    # The shutdown can end the shell before the command returns.
-    run(f"docker exec {node.name} reboot || true")
-    node.expect(f"test $({BOOTED_AT}) != {before}")
-    node.await_boot()
+def read_pages():
+    present = {page.stem for page in DOCS.glob("guides/*.md")}
+    differing = present ^ {*GUIDES, *GUIDES_NOT_RUN}
+    assert not differing, f"docs/guides differs from GUIDES and GUIDES_NOT_RUN in {differing}"
+
+    pages = [DOCS / "three-machines.md", *(DOCS / f"guides/{guide}.md" for guide in GUIDES)]
+    return {page.stem: steps(page, BLOCKS_NOT_RUN.get(page.stem, {})) for page in pages}
 
 
-class Reader:
-    """Does what the page says."""
-
-    def __init__(self, nodes):
-        self.nodes = nodes
-        self.selected = []
-
-    def follow(self, page):
-        for step in STEP.finditer(page):
-            if step["bold"]:
-                self.follow_bold(" ".join(step["bold"].split()))
-                continue
-
-            assert self.selected, f"the page names no machine for:\n{step['code']}"
-            follow_block = {"sh": self.run_script, "console": self.compare_session}[step["language"]]
-            with ThreadPoolExecutor() as pool:
-                list(pool.map(follow_block, self.selected, [step["code"]] * len(self.selected)))
-            self.selected = []
-            print(f"ok {step['code'].splitlines()[0]}", flush=True)
-
-    def follow_bold(self, text):
-        named = [self.nodes[name] for name in re.findall(r"`(web-\d)`", text)]
-        if text.startswith("Cut the power of"):
-            run(f"docker kill {named[0].name}")
-        elif text.startswith("Switch on"):
-            run(f"docker start {named[0].name}")
-            named[0].await_boot()
-        elif text.startswith("Copy"):
-            for name in re.findall(r"`(web-\d)\.json`", text):
-                self.nodes[name].write(f"{name}.json", self.nodes["web-1"].run(f"cat {name}.json"))
-        elif text.lower() == "on all machines:":
-            self.selected = list(self.nodes.values())
-        elif text.lower().startswith("on `"):
-            self.selected = named
-
-    @staticmethod
-    def run_script(node, script):
-        if script == "reboot\n":
-            reboot(node)
-        else:
-            enter(node, script)
-
-    def compare_session(self, node, session):
-        for command, printed in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", session, re.MULTILINE):
-            self.await_output(node, command, printed)
-
-    @staticmethod
-    def await_output(node, command, printed):
-        def output():
-            try:
-                return comparable(enter(node, command))
-            except AssertionError as error:
-                return error
-
-        until(command, output, comparable(printed))
+def debian_packages(pages):
+    lines = [line for page in pages.values() for step in page for line in re.findall(r"apt install ([^#\n]*)", step.text)]
+    return {word for line in lines for word in line.split() if word[0].isalnum()}
 
 
-def deploy_as_the_guide_says(nodes):
-    """Follows docs/guides/deploys.md on this cluster. The application is nginx, on port 80."""
-    export = as_printed("export SERF_RPC_ADDR=unix:/run/serf/rpc.sock")
-    for node in nodes:
-        for path in "/etc/serf/deploy.json", "/etc/serf/deploy.sh", "/etc/polkit-1/rules.d/serf.rules":
-            text = block(path).replace("my-app", "nginx").replace(":8080", ":80")
-            node.write(path, f"{export}\n{text}" if path.endswith(".sh") else text, "644")
-        node.run("systemctl reload serf")
-        until("the handler", lambda node=node: "deploy.sh" in enter(node, "serf info"))
+def three_machines(nodes, page):
+    """Its last block is optional, and `address_reaches_logins_and_units` runs it. The guides must work without it."""
+    follow(nodes, page[:-1])
 
+    first_key = json.loads(nodes["web-2"].run("cat /etc/serf/invitation.json"))["encrypt_key"]
+    assert first_key not in enter(nodes["web-1"], "serf keys -list")
+    assert "lacks the right 'event'" in enter(nodes["web-2"], "! serf event deploy")
+    for name, node in nodes.items():
+        node.expect("ufw status | head -n 1", "Status: active")
+        assert "encrypted = true" in node.run("env -i /usr/bin/serf info")
+        assert first_key not in node.run("cat /var/lib/serf/keyring")
+        assert "permission denied" in enter(node, "! runuser -u daemon -- serf members")
+        for secret in "/etc/serf/invitation.json", f"/root/{name}.json":
+            node.run(f"test -e {secret}; runuser -u daemon -- test ! -r {secret}")
+
+
+def address_reaches_logins_and_units(nodes, block):
+    follow(nodes, [block])
+    for command in "su - -c env", "systemctl show -P Environment serf-render@any", "systemctl show -P Environment serf-containers":
+        assert "SERF_RPC_ADDR=unix:/run/serf/rpc.sock" in nodes["web-1"].run(command), command
+
+
+def load_balancer(nodes, page):
+    """Each proxy also follows a drain."""
+    follow(nodes, page)
+
+    requests = [step for step in page if step.language == "console"]
+    enter(nodes["web-3"], "serf drain -service=web on")
+    for step in requests:
+        await_output(nodes[step.machines[0]], step.text.splitlines()[0].removeprefix("$ "), "web-1\nweb-2")
+    enter(nodes["web-3"], "serf drain -service=web off")
+    follow(nodes, requests)
+
+
+def deploys(nodes, page):
     started = "systemctl show -P ExecMainStartTimestampMonotonic nginx"
-    before = [node.run(started) for node in nodes]
-    output = enter(nodes[0], as_printed("serf query -service=web -at-a-time=1 -stop-on-failure deploy v17"))
-    assert output.endswith(f"{len(nodes)} ok, 0 failed, 0 skipped"), output
-    assert all(node.run(started) != old for node, old in zip(nodes, before)), "nginx has not restarted"
-    nodes[0].run("if runuser -u serf -- systemctl --no-ask-password stop nginx; then exit 1; fi")
+    before = nodes["web-1"].run(started)
+    follow(nodes, page)
+
+    assert nodes["web-1"].run(started) != before, "nginx has not restarted"
+    nodes["web-1"].run("if runuser -u serf -- systemctl --no-ask-password stop nginx; then exit 1; fi")
+
+
+def load_application(node, engine):
+    """The image that the reader brings along."""
+    with tempfile.TemporaryDirectory() as directory, chdir(directory):
+        Path("image/www").mkdir(parents=True)
+        Path("image/www/health").touch()
+        pack_image()
+        run(f"""docker exec -i {node.name} {engine} import --change 'CMD ["/app"]' - {IMAGE} < image.tar""")
+
+
+def containers(nodes, page):
+    """In the end, Traefik must also reach a container of Podman."""
+    [start] = [step for step in page if step.text.startswith("docker run")]
+    [request] = [step for step in page if step.language == "console"]
+    follow(nodes, page[:page.index(start)])
+    for name in start.machines:
+        load_application(nodes[name], "docker")
+    follow(nodes, page[page.index(start):])
+
+    nodes["web-1"].write("/etc/containers/containers.conf", PODMAN_LIMITS)
+    load_application(nodes["web-1"], "podman")
+    enter(nodes["web-1"], start.text.replace("docker run", "podman run"))
+    follow_block(nodes["web-1"], request)
+    its_page = nodes["web-1"].run("podman exec shop-1 hostname")
+    await_output(nodes["web-1"], "curl -s -H 'Host: shop.example.com' http://10.0.0.2:8000/", its_page)
+
+
+# These also check what a page promises without showing it.
+READERS = {"three-machines": three_machines, "load-balancer": load_balancer, "deploys": deploys, "containers": containers}
+
+
+def assert_healthy(nodes):
+    """A guide leaves the cluster fit for the next one."""
+    for node in nodes.values():
+        node.expect("dig @127.0.0.1 -p 8600 +short web.service.serf | sort", "10.0.0.1 10.0.0.2 10.0.0.3")
+        node.expect("systemctl list-units --no-legend --state=failed,auto-restart 'serf*'")
 
 
 def main():
-    with image_and_network(__doc__, NETWORK) as package, ExitStack() as running:
-        started = time.monotonic()
-        nodes = {}
-        for name, address in ADDRESSES.items():
-            nodes[name] = running.enter_context(machine(name, {"serfdom-amd64.deb": package}, f"{OPTIONS} --ip {address}"))
-            nodes[name].run("ufw --force enable")
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("package", nargs="?", type=Path, help="serfdom-amd64.deb")
+    parser.add_argument("guide", nargs="*", help=f"in the order of the run; default: {' '.join(GUIDES)}")
+    arguments = parser.parse_args()
+    if unknown := set(arguments.guide) - set(GUIDES):
+        parser.error(f"unknown guide {', '.join(unknown)}; choose from {', '.join(GUIDES)}")
 
-        Reader(nodes).follow(PAGE.read_text())
+    pages = read_pages()
+    print(f"ok {len(pages)} pages have {sum(map(len, pages.values()))} steps", flush=True)
+    if not arguments.package:
+        return
 
-        # What the page promises without showing it.
-        admin, web, revoked = nodes.values()
-        first_key = json.loads(revoked.run("cat /etc/serf/invitation.json"))["encrypt_key"]
-        assert first_key not in enter(admin, "serf keys -list")
-        assert "lacks the right 'event'" in enter(web, "! serf event deploy")
-        for node in admin, web:
-            node.expect("ufw status | head -n 1", "Status: active")
-            assert "encrypted = true" in enter(node, "serf info")
-            assert first_key not in node.run("cat /var/lib/serf/keyring")
-            assert "web-3" not in enter(node, "serf members")
-            assert "permission denied" in enter(node, "! runuser -u daemon -- serf members")
-            node.run("runuser -u daemon -- test ! -r /etc/serf/invitation.json")
-        print(f"ok {PAGE.name} ({time.monotonic() - started:.0f} s)")
-
-        deploy_as_the_guide_says([admin, web])
-        print("ok deploys.md")
+    package = arguments.package.resolve(strict=True)
+    with image(["busybox", "dpkg-scanpackages", "ip", "traefik"]):
+        files = {"serfdom-amd64.deb": package, "mirror": mirror(debian_packages(pages)), "traefik": Path(shutil.which("traefik")).resolve()}
+        with machines(NAMES, files) as nodes:
+            for name in "three-machines", *(arguments.guide or GUIDES):
+                started = time.monotonic()
+                READERS.get(name, follow)(nodes, pages[name])
+                assert_healthy(nodes)
+                print(f"ok {name}.md ({time.monotonic() - started:.0f} s)", flush=True)
+            address_reaches_logins_and_units(nodes, pages["three-machines"][-1])
 
 
 if __name__ == "__main__":

@@ -1,0 +1,68 @@
+"""Reads a page of the manual as steps for the machines of docs/three-machines.md.
+
+| on the page | step |
+|---|---|
+| **On `web-1` and `web-2`**, **on all machines** | selects the machines, until the next heading |
+| **Cut the power of**, **Switch on**, **Replace**, **Copy**, with names of machines | an `Action` |
+| a block after "`/PATH`:", or after "Add to `/PATH`:" | saves that file, or appends to it |
+| an `sh` block | runs once |
+| a `console` block | repeats each command until it prints what the page shows |
+"""
+
+import re
+from dataclasses import dataclass
+
+NAMES = ["web-1", "web-2", "web-3"]
+PART = re.compile(
+    r"(?:(?P<append>Add to\s)?`(?P<path>/[^`\n]+)`:\n\n)?^(?P<fence> *(?:```|~~~))(?P<language>[^\n]*)\n(?P<code>.*?)^(?P=fence)"
+    r"|\*\*(?P<bold>.+?)\*\*|^(?P<heading>#+ )", re.DOTALL | re.MULTILINE)
+VERB = re.compile(r"Cut the power|Switch on|Replace|Copy")
+
+
+@dataclass
+class Action:
+    place: str
+    machines: list
+    verb: str
+    text: str
+
+
+@dataclass
+class Block:
+    place: str
+    machines: list
+    language: str
+    text: str
+    path: str | None
+    appends: bool
+
+
+def steps(page, not_run):
+    """The steps of a page. `not_run` has the beginnings of the blocks to leave out; any other block must be a step."""
+    text = page.read_text()
+    found, selected, unused = [], [], set(not_run)
+    for part in PART.finditer(text):
+        line = text.count("\n", 0, part.start()) + 1
+        place = f"{page.name}:{line}"
+
+        if part["heading"]:
+            selected = []
+        elif part["bold"]:
+            bold = " ".join(part["bold"].split())
+            named = NAMES if "all machines" in bold else list(dict.fromkeys(re.findall(r"`(web-\d)[`.]", bold)))
+            if bold.lower().startswith("on "):
+                selected = named
+            elif named:
+                assert VERB.match(bold), f"{place}: unknown action: {bold}"
+                found.append(Action(place, named, VERB.match(bold)[0], bold))
+        elif listed := {beginning for beginning in unused if part["code"].lstrip().startswith(beginning)}:
+            unused -= listed
+        else:
+            assert selected, f"{place}: the block has no machine; name one in bold, or list the block with a reason"
+            assert part["path"] or part["language"] == "sh" or (part["language"] == "console" and part["code"].startswith("$ ")), \
+                f"{place}: the block is no file and no command; name its file, or list it with a reason"
+            found.append(Block(place, selected, part["language"], part["code"], part["path"], bool(part["append"])))
+
+    assert not unused, f"{page.name} has no block that begins with {unused}"
+    assert found, f"{page.name} has no step"
+    return found
