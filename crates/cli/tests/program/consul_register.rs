@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use serde_json::{Value, json};
 
 use crate::agents::{Agent, Program};
+use crate::drains::{reload, restart, started};
 use crate::harness::consul::{put, statuses, try_put};
 use crate::harness::host::converge;
 use crate::harness::http::get;
@@ -24,6 +25,33 @@ fn address(agent: &Agent, listener: &str) -> String {
         let (_, rest) = log.rsplit_once(&format!("{listener} addr: '"))?;
         Some(rest.split_once('\'')?.0.to_owned())
     })
+}
+
+#[test]
+fn check_that_a_file_displaces_is_logged_at_a_reload_and_at_a_start() {
+    let config = |check: &str| json!({"consul_addr": ":0", "data_dir": ".", "checks": [{"name": check, "run": "exit 0"}]});
+    let mut agent = started("a", &config("load"));
+    for name in ["disk", "memory"] {
+        put(&address(&agent, "Consul"), "check/register", &json!({"Name": name, "TTL": "1h"}));
+    }
+
+    reload(&agent, &config("disk"));
+    agent.wait_log("removed the registered check 'disk' of the node");
+    assert!(!agent.log().contains("removed the registered check 'memory'"));
+
+    agent.write("config.json", &config("memory").to_string());
+    restart(&mut agent);
+    agent.wait_log("removed the registered check 'memory' of the node");
+}
+
+#[test]
+fn check_id_of_a_service_hides_no_check_of_the_node() {
+    let (_agent, api) = InProcess::with_consul("a", json!({"checks": [{"name": "disk", "run": "exit 1"}]}));
+    let check = json!({"CheckID": "disk", "TTL": "1h", "Status": "passing"});
+    put(&api, "service/register", &json!({"Name": "web", "Check": check}));
+
+    let checks = get(&api, "/v1/agent/checks").json();
+    assert_eq!([&checks["disk"]["Status"], &checks["disk+"]["Status"]], ["passing", "critical"]);
 }
 
 #[test]

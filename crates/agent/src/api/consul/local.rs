@@ -46,7 +46,16 @@ async fn list_checks(cx: Context) -> ApiResult {
     }
 
     let checks = Filter::of(&cx, shapes::CHECK)?.select(checks);
-    let by_id: BTreeMap<&str, _> = checks.iter().map(|check| (&*check.check_id, check)).collect_tree();
+
+    // The agent's own checks reserve no IDs, so two checks can have the same one. That of a service keeps its key.
+    let mut by_id = BTreeMap::new();
+    for check in checks.iter().rev() {
+        let mut key = check.check_id.to_string();
+        while by_id.contains_key(&key) {
+            key.push('+');
+        }
+        by_id.insert(key, check);
+    }
     Ok(cx.json(&by_id))
 }
 

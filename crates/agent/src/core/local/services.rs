@@ -190,6 +190,8 @@ impl Services {
 
     /// Replaces the configured services. One of them replaces a registered service with its ID.
     pub(super) fn configure(&mut self, definitions: Vec<Definition>, now: Instant) {
+        self.log_displaced_checks(&definitions);
+
         let listed: BTreeSet<&str> = definitions.iter().map(Definition::id).collect_tree();
         for id in self.ids(|entry| !entry.is_registered() && !listed.contains(entry.definition.id())) {
             self.remove(&id);

@@ -147,6 +147,20 @@ impl Services {
         Ok(definitions)
     }
 
+    /// Logs the added checks that the definitions of a reload lack, although their owner stays.
+    pub(super) fn log_displaced_checks(&self, definitions: &[Definition]) {
+        for old in self.entries.iter().map(|entry| &entry.definition).filter(|old| !old.added.is_empty()) {
+            let kept = match definitions.iter().find(|new| new.id() == old.id()) {
+                Some(new) => new.added.as_slice(),
+                None if old.is_node() => &[],
+                None => continue,
+            };
+            for check in old.added.iter().filter(|check| !kept.contains(check)) {
+                log_displaced(old.id(), check);
+            }
+        }
+    }
+
     /// The configured service with this ID, or the node, with the added checks of the last agent. A problem is logged.
     pub(super) fn with_earlier_checks(
         &self,
@@ -164,7 +178,12 @@ impl Services {
 
             let configured = self.configured(id)?;
             added.retain(|check| {
-                self.find_check(&check.id).is_err() && !has_native_name(&configured, node_checks, check)
+                let is_taken =
+                    self.find_check(&check.id).is_ok() || has_native_name(&configured, node_checks, check);
+                if is_taken {
+                    log_displaced(id, check);
+                }
+                !is_taken
             });
             let definition = configured.with_added(added)?;
             self.entries.check_room(&definition, node_checks)?;
@@ -177,6 +196,11 @@ impl Services {
             None
         })
     }
+}
+
+fn log_displaced(owner: &str, check: &ConsulCheck) {
+    let (owner, id) = (owner_name(owner), printable(&check.id));
+    log::warn!(target: "agent", "removed the registered check '{id}' of {owner}: the configuration has a check with this ID");
 }
 
 /// Whether one of Consul's clients has registered the check with this ID.
