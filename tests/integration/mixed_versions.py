@@ -271,6 +271,23 @@ def use_many_services(owner: Agent, agents: list[Agent], old: str) -> None:
     print("ok: services beyond the first part of a member state")
 
 
+def use_weights(owner: Agent, agents: list[Agent], old: str) -> None:
+    """Old agents follow a set weight, and take 0 for a drain."""
+
+    def states(agent: Agent) -> list[tuple[str, int]]:
+        return [(instance["status"], instance["weight"]) for instance in instances(agent, "canary").values()]
+
+    owner.command("services register -name=canary -port=80")
+    for weight, status in [(7, "passing"), (0, "drained")]:
+        owner.command(f"services weight canary {weight} -allow-outage")
+        for agent in agents:
+            listed = max(weight, 1) if agent.program == old else weight
+            until(f"the weight {weight} at {agent.name}", partial(states, agent), [(status, listed)])
+
+    owner.command("services deregister canary")
+    print("ok: set weights")
+
+
 def upgrade(agent, program, stop, agents):
     """Only the agent's own files have its registrations, its key and the addresses of its peers."""
     jobs, stored = instances(agent, "jobs"), values(agent)
@@ -346,6 +363,7 @@ def test(new):
     for client in clients:
         use_everything(client, agents)
     compare_reads(clients)
+    use_weights(agents[-1], agents, programs["old"])
     use_many_services(agents[-1], agents, programs["old"])
     errors = [line for agent in agents[:2] for line in Path(f"{agent.name}.log").read_text().splitlines() if "out of range" in line]
     assert not errors, errors

@@ -187,9 +187,8 @@ impl Access {
         member: Option<&str>,
         drain: &MemberDrain,
     ) -> Result<(), RegistryError> {
-        let is_local = member.is_none_or(|member| member.as_bytes() == self.core.name().as_bytes());
         match &drain.service {
-            Some(id) if is_local => self.require_service_drain(id, drain.drained),
+            Some(id) if self.is_local(member) => self.require_service_drain(id, drain.drained),
             _ => Ok(self.require(Need::RpcAuth)?),
         }
     }
@@ -198,6 +197,21 @@ impl Access {
     pub(super) fn require_service_drain(&self, id: &str, is_drained: bool) -> Result<(), RegistryError> {
         let action = if is_drained { ServiceAction::Drain } else { ServiceAction::Undrain };
         self.require_service_change(action, id)
+    }
+
+    /// The weight of a service needs the same rights as its drain.
+    pub(super) fn require_weight(&self, member: Option<&str>, id: &str) -> Result<(), RegistryError> {
+        if !self.is_local(member) {
+            return Ok(self.require(Need::RpcAuth)?);
+        }
+
+        self.require_service(id)?;
+        self.log_write("set-weight", id, 1);
+        Ok(())
+    }
+
+    fn is_local(&self, member: Option<&str>) -> bool {
+        member.is_none_or(|member| member.as_bytes() == self.core.name().as_bytes())
     }
 
     fn token(&self) -> Option<Arc<Token>> {

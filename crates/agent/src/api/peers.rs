@@ -7,7 +7,9 @@ use serfdom::trust::{Right, TrustError};
 use serfdom::{Events, Request};
 use serfdom_client::remote::maintenance::{ErrorKind, MaintenanceError};
 use serfdom_client::remote::queries::Watch;
-use serfdom_client::remote::wire::{MemberDrain, PROGRESS_WAIT, RestartRequest, WatchRequest, name};
+use serfdom_client::remote::wire::{
+    MemberDrain, MemberWeight, PROGRESS_WAIT, RestartRequest, WatchRequest, name,
+};
 use tokio::time::timeout_at;
 
 use super::call::{InvalidCall, decode, encode};
@@ -27,6 +29,7 @@ enum PeerCall {
     AgentStatus,
     Restart(RestartRequest),
     Drain(MemberDrain),
+    SetWeight(MemberWeight),
 
     /// Keeps the result of the caller's next query.
     WatchQuery(WatchRequest),
@@ -65,6 +68,7 @@ impl PeerCall {
             name::MAINTENANCE_STATUS => Self::AgentStatus,
             name::MAINTENANCE_RESTART => Self::Restart(decode(body)?),
             name::MAINTENANCE_DRAIN => Self::Drain(decode(body)?),
+            name::MAINTENANCE_WEIGHT => Self::SetWeight(decode(body)?),
 
             name::QUERIES_WATCH => Self::WatchQuery(decode(body)?),
             name::QUERIES_PROGRESS => Self::QueryProgress(decode(body)?),
@@ -82,7 +86,9 @@ impl PeerCall {
             Self::CheckKeys(_) | Self::BeginRotation(_) | Self::ApplyOrder(_) | Self::UnsignedValues => {
                 core.authorize_call(request, None)
             }
-            Self::Restart(_) | Self::Drain(_) => core.authorize_call(request, Some(Right::Maintain)),
+            Self::Restart(_) | Self::Drain(_) | Self::SetWeight(_) => {
+                core.authorize_call(request, Some(Right::Maintain))
+            }
             // A watch has only the results of its sender's own query, which needs its right.
             Self::WatchQuery(_) | Self::QueryProgress(_) => Ok(()),
             Self::AgentStatus | Self::TestAvailability | Self::RecordsDigest => Ok(()),
@@ -112,7 +118,7 @@ async fn execute(core: &Core, request: &Request) -> Result<Vec<u8>, PeerCallFail
     let (name, body) = split(&request.body).ok_or(PeerCallFailure::NoCall)?;
     let call = PeerCall::decode(name, body)?;
     match (call.authorize(core, request), &call) {
-        (Err(error), PeerCall::Restart(_) | PeerCall::Drain(_)) => {
+        (Err(error), PeerCall::Restart(_) | PeerCall::Drain(_) | PeerCall::SetWeight(_)) => {
             return Ok(encode(&Err::<(), _>(MaintenanceError::new(ErrorKind::Disabled, error))));
         }
         (result, _) => result?,
@@ -130,6 +136,7 @@ async fn execute(core: &Core, request: &Request) -> Result<Vec<u8>, PeerCallFail
         PeerCall::AgentStatus => encode(&Ok::<_, MaintenanceError>(core.agent_status())),
         PeerCall::Restart(restart) => encode(&core.restart_for_peer(&request.from, &restart).await),
         PeerCall::Drain(drain) => encode(&core.drain_for_peer(&request.from, &drain).await),
+        PeerCall::SetWeight(change) => encode(&core.set_weight_for_peer(&request.from, &change).await),
 
         PeerCall::WatchQuery(query) => {
             let id = core.query_results().watch(&request.from, &query.name, &query.payload);

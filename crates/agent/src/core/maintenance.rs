@@ -1,4 +1,4 @@
-//! Drains and restarts of any member. The agent executes those of its own node, and passes the others to their member.
+//! Drains, weights and restarts of any member. The agent executes those of its own node, and passes the others on.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,9 +7,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serfdom::proto::serf::{Failure, Readiness};
 use serfdom::{Name, RequestError, Status, Tags};
-use serfdom_client::remote::maintenance::{AgentStatus, ErrorKind, MaintenanceError, REASON_MAX};
+use serfdom_client::remote::maintenance::{
+    AgentStatus, AppliedWeight, ErrorKind, MaintenanceError, REASON_MAX,
+};
 use serfdom_client::remote::wire::{
-    DRAIN_TIMEOUT, MemberDrain, RESTART_TIMEOUT, RestartRequest, STATUS_TIMEOUT, UNKNOWN_CALL, name,
+    DRAIN_TIMEOUT, MemberDrain, MemberWeight, RESTART_TIMEOUT, RestartRequest, STATUS_TIMEOUT, UNKNOWN_CALL,
+    name,
 };
 
 use super::Core;
@@ -54,6 +57,19 @@ impl Core {
         match self.other_member(member) {
             Some(member) => self.pass_on(&member, name::MAINTENANCE_DRAIN, drain, DRAIN_TIMEOUT).await,
             None => self.apply_drain(local, drain, &drain.reason).await,
+        }
+    }
+
+    /// `local` is this node with the rights of the client.
+    pub(crate) async fn set_member_weight(
+        &self,
+        local: &LocalNode,
+        member: Option<&str>,
+        change: &MemberWeight,
+    ) -> Result<AppliedWeight> {
+        match self.other_member(member) {
+            Some(member) => self.pass_on(&member, name::MAINTENANCE_WEIGHT, change, DRAIN_TIMEOUT).await,
+            None => self.apply_weight(local, change).await,
         }
     }
 
@@ -119,6 +135,19 @@ impl Core {
         Ok(warning)
     }
 
+    pub(crate) async fn set_weight_for_peer(
+        &self,
+        sender: &Name,
+        change: &MemberWeight,
+    ) -> Result<AppliedWeight> {
+        self.require_remote_maintenance()?;
+
+        let applied = self.apply_weight(self.local(), change).await?;
+        let [sender, id] = [sender.as_bytes(), change.service.as_bytes()].map(logged_name);
+        log::info!(target: "agent", "a member has changed a weight: from={sender} service={id} weight={}", applied.weight);
+        Ok(applied)
+    }
+
     /// For a reload.
     pub(crate) fn set_remote_maintenance_disabled(&self, is_disabled: bool) {
         self.is_remote_maintenance_disabled.send_replace(is_disabled);
@@ -146,6 +175,17 @@ impl Core {
             RestartError::Unsupported => MaintenanceError::new(ErrorKind::Unsupported, error),
             _ => MaintenanceError::new(ErrorKind::Rejected, error),
         })
+    }
+
+    async fn apply_weight(&self, local: &LocalNode, change: &MemberWeight) -> Result<AppliedWeight> {
+        let id = &change.service;
+        let failure = |error| service_error(self.name(), &error);
+
+        let mut applied = AppliedWeight::default();
+        applied.warning = local.set_weight(id, change.weight).await.map_err(failure)?;
+        let service = local.service(id).ok_or_else(|| failure(RegistryError::Unknown(id.clone())))?;
+        applied.weight = service.listed_weight();
+        Ok(applied)
     }
 
     /// A drain without a text keeps the current reason. `reason` applies in all other cases.
@@ -178,8 +218,7 @@ impl Core {
     /// The reason that the node or the service of a drain has now. Empty if it is not drained.
     fn current_reason(&self, drain: &MemberDrain) -> String {
         if let Some(id) = &drain.service {
-            let service = self.local().service(id);
-            return service.map(|service| service.details().drain_reason.clone()).unwrap_or_default();
+            return self.local().drain_reason_of(id);
         }
 
         // A reload can end a drain, and leave its reason.
@@ -222,8 +261,8 @@ fn gone(member: &Name) -> MaintenanceError {
 
 fn unsupported(member: &Name) -> MaintenanceError {
     let message = format!(
-        "the member '{}' runs HashiCorp's Serf, an earlier Serfdom or an embedded node; drain or restart it on its \
-         machine",
+        "the member '{}' runs HashiCorp's Serf, an earlier Serfdom or an embedded node; upgrade it, or drain or \
+         restart it on its machine",
         logged_name(member.as_bytes())
     );
     MaintenanceError::new(ErrorKind::Unsupported, message)

@@ -40,7 +40,7 @@ pub(crate) fn instance_document(instance: &Instance<'_>) -> InstanceDocument {
         None => document.addr = instance.address(),
     }
     document.port = service.port();
-    document.weight = service.weight;
+    document.weight = service.listed_weight();
     document.tags = service.tags.iter().map(ToString::to_string).collect();
     document.meta = service.meta.to_map();
     document.status = instance.status().as_str().to_owned();

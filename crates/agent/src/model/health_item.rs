@@ -23,6 +23,7 @@ pub(crate) fn health_items(node: &Node, addr: String) -> Vec<HealthItem> {
 fn service_items(mut subject: HealthItem, service: &Service) -> Vec<HealthItem> {
     subject.service = Some(service.name.to_string());
     subject.service_id = Some(service.id.to_string());
+    subject.weight_override = service.details().weight_override;
 
     let mut items = problem_items(&subject, service.verdict(), &service.details().drain_reason);
     items.extend(service.checks.iter().map(|check| check_item(&subject, check)));

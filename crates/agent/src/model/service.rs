@@ -112,7 +112,7 @@ pub(crate) enum InvalidService {
     Id(String),
     #[error("'port' is 0; set a number from 1 to 65535")]
     Port,
-    #[error("'weight' is 0; set a number from 1 to 65535, or drain the service")]
+    #[error("'weight' is 0; set a number from 1 to 65535, and use `serf services weight` for 0")]
     Weight,
     #[error("'address' is {0}, which no client can reach; set the IP address of the service, or remove it")]
     Address(IpAddr),
@@ -266,6 +266,29 @@ impl Service {
             Some(host) => format!("{host}:{port}"),
             None => SocketAddr::new(self.address.unwrap_or(member), port).to_string(),
         })
+    }
+
+    /// The weight for operators. Unlike the field, it can be 0.
+    pub(crate) fn listed_weight(&self) -> u16 {
+        self.details().weight_override.unwrap_or(self.weight)
+    }
+
+    /// Replaces the weight of the definition. The weight 0 becomes a drain: agents of 0.1.0 and nginx reject it, and
+    /// clients of DNS would still send traffic.
+    pub(crate) fn override_weight(&mut self, weight: u16) {
+        self.weight = weight.max(1);
+
+        let details = self.details.get_or_insert_default();
+        details.weight_override = Some(weight);
+        // A warning must not raise the share of a canary.
+        details.warning_weight = details.warning_weight.map(|warning| warning.min(self.weight));
+
+        if weight == 0 {
+            if !self.is_drained {
+                details.drain_reason = "weight 0".to_owned();
+            }
+            self.is_drained = true;
+        }
     }
 
     /// The weight while a check warns.

@@ -1,4 +1,4 @@
-//! Sends the calls of `serf drain` and `serf restart` that the agent may pass to a member.
+//! Sends the calls of `serf drain`, `serf restart` and `serf services weight` that the agent may pass to a member.
 
 use std::time::Duration;
 

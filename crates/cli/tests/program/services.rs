@@ -1,5 +1,7 @@
 //! Services on the command line, over HTTP, and in the documents for Prometheus, Traefik and Ansible.
 
+mod weights;
+
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
@@ -109,6 +111,25 @@ fn file_is_registered_only_if_all_its_services_are_valid() {
 }
 
 #[test]
+fn flags_set_the_timing_of_the_checks_that_make_attempts() {
+    let server = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let target = server.local_addr().expect("bound");
+    let agent = Agent::started(Program::Ours, "a", &["-data-dir=."]);
+
+    let timing = "-every=1s -timeout=2s -falls=4 -rises=1";
+    let (is_success, text) =
+        run(&agent, "services", &format!("register -name=web -port=1 -ttl=1h -tcp={target} {timing}"));
+    assert!(is_success, "{text}");
+
+    let stored: Value = serde_json::from_str(&agent.read("services.json")).expect("JSON");
+    let check = &stored["registered"][0]["checks"][0];
+    assert_eq!(
+        json!(["every", "timeout", "falls", "rises"].map(|key| &check[key])),
+        json!(["1s", "2s", 4, 1])
+    );
+}
+
+#[test]
 fn invalid_command_line_is_rejected_before_the_agent_is_contacted() {
     let stopped = Agent::new(Program::Ours, "a", &[]).at_socket();
     for (arguments, error) in [
@@ -121,6 +142,7 @@ fn invalid_command_line_is_rejected_before_the_agent_is_contacted() {
         ("register -name=web -port=0", "Error registering the service: 'port' is 0"),
         ("register -name=web -port=1 -meta=x", "Error: -meta is \"x\"; write KEY=VALUE"),
         ("register -name=web -port=1 -remove-after=1m", "-remove-after needs a check"),
+        ("register -name=web -port=1 -ttl=1m -every=1s", "-every needs -http, -tcp or -grpc."),
     ] {
         let (is_success, text) = run(&stopped, "services", arguments);
         assert!(!is_success && text.starts_with(error), "{arguments}: {text}");

@@ -229,6 +229,24 @@ fn services_files_of_format_2_have_added_checks_and_further_keys() {
     }
 }
 
+#[test]
+fn services_files_of_format_3_have_weights() {
+    let content = |name: &str| fixture(&format!("../../formats/{name}"));
+    let services = json!([{"name": "db", "port": 5432}, {"name": "web", "port": 80}]);
+
+    for (file, name) in [("services.json", "services-3.json"), ("services.log", "services-log-3.jsonl")] {
+        let mut agent = configured("a", &json!({"data_dir": ".", "services": services}));
+        agent.write(file, &content(name));
+        agent.start(&[]);
+        assert_eq!([&instance(&agent, "db")["weight"], &instance(&agent, "web")["weight"]], [0, 90]);
+
+        // The agent writes the same bytes.
+        assert!(agent.cli("drain", &["-service=db", "on"]).status.success());
+        assert!(agent.cli("drain", &["-service=db", "off"]).status.success());
+        assert_eq!(agent.read("services.json"), content("services-3.json"));
+    }
+}
+
 /// The value of each key that the agent evaluates, and of each number, duration and switch of the node.
 fn values(config: &mut Config) -> Map<String, Value> {
     let Value::Object(mut values) = json!(config.settings) else { panic!("the settings are an object") };

@@ -23,6 +23,9 @@ pub struct HealthItem {
     pub service: Option<String>,
     /// The ID of that service on its member.
     pub service_id: Option<String>,
+    /// The weight that an operator has set for the service. With 0, the service has an item for a drain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weight_override: Option<u16>,
     /// The name of the check. `None` for a drain, and for a service without checks.
     pub check: Option<String>,
     /// `passing`, `warning`, `failing` or `drained`.

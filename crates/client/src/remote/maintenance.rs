@@ -1,4 +1,4 @@
-//! Drains and restarts the agent of any member, and reads the versions of the agents.
+//! Drains and restarts the agent of any member, sets the weights of its services, and reads the versions of the agents.
 //!
 //! Each function takes the name of a member, or `None` for the client's own agent. That agent passes the call to the
 //! member. It reads no other request of the connection in the meantime.
@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::call::{CallError, call};
-use super::wire::{MaintenanceCall, MemberDrain, RestartRequest, UNKNOWN_CALL, name};
+use super::wire::{MaintenanceCall, MemberDrain, MemberWeight, RestartRequest, UNKNOWN_CALL, name};
 use crate::{Client, Error};
 
 /// Maximum length of the reason of a drain, in bytes. The name of the sender needs room beside it.
@@ -77,6 +77,16 @@ pub struct AgentStatus {
     pub restart_failure: Option<String>,
 }
 
+/// The result of [`set_weight`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct AppliedWeight {
+    /// The weight that the service has now.
+    pub weight: u16,
+    /// Why a restart undoes the change, if it does.
+    pub warning: Option<String>,
+}
+
 /// Returns the state of a member's agent.
 ///
 /// # Errors
@@ -126,6 +136,22 @@ pub async fn undrain(
 ) -> MaintenanceResult<Option<String>> {
     let body = MemberDrain { service: service.map(str::to_owned), drained: false, reason: String::new() };
     call_member(client, name::MAINTENANCE_DRAIN, member, body).await
+}
+
+/// Overrides the weight of a member's service with this ID. `None` restores the weight of its definition. With the
+/// weight 0, the service counts as drained.
+///
+/// # Errors
+///
+/// Those of [`status`].
+pub async fn set_weight(
+    client: &Client,
+    member: Option<&str>,
+    service: &str,
+    weight: Option<u16>,
+) -> MaintenanceResult<AppliedWeight> {
+    let body = MemberWeight { service: service.to_owned(), weight };
+    call_member(client, name::MAINTENANCE_WEIGHT, member, body).await
 }
 
 /// The versions of Serfdom that the members announce, by name. HashiCorp's agents and embedded nodes are left out.

@@ -18,6 +18,7 @@ pub mod name {
     pub const MAINTENANCE_STATUS: &str = "maintenance-status";
     pub const MAINTENANCE_RESTART: &str = "maintenance-restart";
     pub const MAINTENANCE_DRAIN: &str = "maintenance-drain";
+    pub const MAINTENANCE_WEIGHT: &str = "maintenance-weight";
     pub const MAINTENANCE_VERSIONS: &str = "maintenance-versions";
 
     pub const QUERIES_WATCH: &str = "queries-watch";
@@ -103,6 +104,15 @@ pub struct MemberDrain {
     pub service: Option<String>,
     pub drained: bool,
     pub reason: String,
+}
+
+/// What a member receives in [`name::MAINTENANCE_WEIGHT`]. It has [`DRAIN_TIMEOUT`] for it.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct MemberWeight {
+    /// The ID of the service.
+    pub service: String,
+    /// `None` for the weight of its definition.
+    pub weight: Option<u16>,
 }
 
 /// The body of [`name::KEYS_WAIT`].

@@ -109,6 +109,7 @@ fn check_agent_call(access: &Access, call: &AgentCall) -> Result<(), RegistryErr
         AgentCall::Report(report) => access.require_service(&report.id)?,
         AgentCall::Drain(drain) => access.require_service_drain(&drain.id, drain.drained)?,
         AgentCall::DrainMember(drain) => access.require_drain(drain.member.as_deref(), &drain.body)?,
+        AgentCall::SetWeight(call) => access.require_weight(call.member.as_deref(), &call.body.service)?,
 
         AgentCall::GetValue(read) | AgentCall::GetVersion(read) | AgentCall::ValueHistory(read) => {
             access.require(Need::Name(Right::ReadValue, &read.key))?;

@@ -56,7 +56,7 @@ impl ConsulService {
             socket_path: self.socket_path.clone(),
             locality: self.locality.clone(),
             enable_tag_override: self.enable_tag_override,
-            drain_reason: String::new(),
+            ..Details::default()
         };
         Service {
             id: self.id.as_str().into(),

@@ -60,7 +60,7 @@ pub(crate) enum TooLarge {
     NodeChecks(usize),
 }
 
-/// The room that services take in the member state, in each state of their checks and drains.
+/// The room that services take in the member state, in each state of their checks, drains and weights.
 #[derive(Default)]
 pub(crate) struct Room {
     services: usize,
@@ -211,7 +211,7 @@ fn need_of(definition: &Definition) -> (u8, usize) {
     };
     let checks = definition.checks.iter().map(result).collect();
 
-    let service = Service { checks, is_drained: true, ..definition.service.clone() };
+    let service = Service { checks, is_drained: true, weight: u16::MAX, ..definition.service.clone() };
     let (key, record) = if definition.is_node() {
         checks_record(service.checks.into(), true)
     } else {

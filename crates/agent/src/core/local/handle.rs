@@ -26,9 +26,9 @@ use crate::config::service::{Definition, Written};
 use crate::config::{Config, ServiceSettings};
 use crate::model::catalog::Catalog;
 use crate::model::health::{DRAINED, DRAINED_TAG};
-use crate::model::service::Service;
 use crate::model::service::announcement::Announcement;
 use crate::model::service::placement::Layout;
+use crate::model::service::{Service, shell_word};
 use crate::model::tokens::Token;
 use crate::support::trees::CollectTree;
 
@@ -182,7 +182,7 @@ impl LocalNode {
         reported.await.map(drop)
     }
 
-    /// Drains one service, or ends its drain. Returns a warning if a restart undoes that, as on a full disk.
+    /// Drains one service, or ends its drain. Returns a warning if a restart undoes that, or if its weight keeps it out.
     pub(crate) async fn set_drained(
         &self,
         id: &str,
@@ -201,6 +201,33 @@ impl LocalNode {
         let changed = self.request_services(|local, now| {
             local.services().check_right(self.token.as_deref(), id)?;
             Ok(local.set_drain(id, is_drained, reason, now))
+        });
+        let warning = changed.await?;
+
+        if is_drained || self.service(id).is_none_or(|service| service.listed_weight() > 0) {
+            return Ok(warning);
+        }
+        let word = shell_word(id, "ID");
+        let other = warning.map(|warning| format!("; {warning}")).unwrap_or_default();
+        Ok(Some(format!(
+            "the service stays out, because its weight is 0: run `serf services weight {word} reset` on its member{other}"
+        )))
+    }
+
+    /// The reason that a client has given for the drain of a service. It may be empty.
+    pub(crate) fn drain_reason_of(&self, id: &str) -> String {
+        self.shared.read(|local| local.services().drain_reason(id).to_owned())
+    }
+
+    /// Overrides the weight of one service, or with `None` restores it. Returns a warning if a restart undoes that.
+    pub(crate) async fn set_weight(
+        &self,
+        id: &str,
+        weight: Option<u16>,
+    ) -> Result<Option<String>, RegistryError> {
+        let changed = self.request_services(|local, now| {
+            local.services().check_right(self.token.as_deref(), id)?;
+            Ok(local.set_weight(id, weight, now))
         });
         changed.await
     }

@@ -73,6 +73,7 @@ pub(super) struct HandedService {
     #[debug(skip)]
     added_checks: Vec<Value>,
     pub(super) is_registered: bool,
+    pub(super) weight: Option<u16>,
     pub(super) is_drained: bool,
     pub(super) drain_reason: String,
     /// By name.

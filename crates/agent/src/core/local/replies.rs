@@ -40,6 +40,7 @@ pub(super) enum Volatile {
     Drain,
     EndOfServiceDrain,
     EndOfNodeDrain,
+    Weight,
 }
 
 /// A reply that is not sent yet.
@@ -146,6 +147,7 @@ impl Volatile {
         let result = match self {
             Self::Registration => "the registration will not survive",
             Self::Deregistration => "the service may return after",
+            Self::Weight => "the change of the weight will not survive",
             Self::Drain => "the drain will not survive",
             Self::EndOfServiceDrain => "the service may be drained again after",
             Self::EndOfNodeDrain => "the node will be drained again after",

@@ -116,6 +116,11 @@ impl Services {
         self.entry(id).ok().map(Entry::announced)
     }
 
+    /// The reason that a client has given for the drain of a service. It may be empty.
+    pub(super) fn drain_reason(&self, id: &str) -> &str {
+        self.entries.get(id).map_or("", |entry| &entry.drain_reason)
+    }
+
     pub(super) fn all_announced(&self) -> impl Iterator<Item = Service> {
         self.entries.iter().filter(|entry| !entry.definition.is_node()).map(Entry::announced)
     }
@@ -128,7 +133,7 @@ impl Services {
     /// The checks of the services that are neither drained nor failing, each with the ID of its service.
     pub(super) fn checks_in_service(&self) -> Vec<(String, ServiceCheck)> {
         let mut checks = Vec::new();
-        for entry in self.entries.iter().filter(|entry| !entry.is_drained && !entry.is_failing()) {
+        for entry in self.entries.iter().filter(|entry| !entry.counts_as_drained() && !entry.is_failing()) {
             let id = entry.definition.id();
             checks.extend(entry.checks.iter().map(|running| (id.to_owned(), running.check.clone())));
         }
@@ -261,6 +266,9 @@ impl Services {
                     let word = shell_word(id, "ID");
                     log::info!(target: "agent", "restored the drain of service '{id}'; `serf drain -service={word} off` ends it");
                 }
+                if let Some(weight) = service.weight {
+                    log_kept_weight(id, weight);
+                }
             } else if service.has_state() {
                 // Otherwise a service that returns later would get the state of its predecessor.
                 self.effects.save_service(id);
@@ -351,6 +359,23 @@ impl Services {
         Ok(())
     }
 
+    /// Overrides the weight of a service. `None` restores that of its definition.
+    pub(super) fn set_weight(&mut self, id: &str, weight: Option<u16>) -> Result<(), RegistryError> {
+        if self.entry(id)?.weight == weight {
+            return Ok(());
+        }
+
+        match weight {
+            Some(weight) => log::info!(target: "agent", "set the weight of service '{id}': weight={weight}"),
+            None => log::info!(target: "agent", "reset the weight of service '{id}'"),
+        }
+        self.entries.change(id, |entry| entry.weight = weight);
+
+        self.effects.announce_service(id, Change::Status);
+        self.effects.save_service(id);
+        Ok(())
+    }
+
     fn insert(&mut self, definition: Definition, now: Instant) {
         if definition.is_node() && definition.checks.is_empty() {
             return self.remove(NODE_ID);
@@ -363,6 +388,13 @@ impl Services {
     /// Adds a service whose ID is free. It takes over what still applies of `previous`.
     fn insert_after(&mut self, definition: Definition, previous: Option<Entry>, now: Instant) {
         let id = definition.id().to_owned();
+
+        if let Some(previous) = &previous
+            && let Some(weight) = previous.weight
+            && previous.definition.service.weight != definition.service.weight
+        {
+            log_kept_weight(&id, weight);
+        }
 
         for check in previous.iter().flat_map(Entry::attempts) {
             if !definition.checks.iter().any(|kept| kept.attempts() == Some(check)) {
@@ -524,6 +556,11 @@ impl Services {
             }
         });
     }
+}
+
+fn log_kept_weight(id: &str, weight: u16) {
+    let word = shell_word(id, "ID");
+    log::info!(target: "agent", "service '{id}' keeps the weight {weight}; `serf services weight {word} reset` applies that of its definition");
 }
 
 fn log_replacement(id: &str) {

@@ -1,5 +1,5 @@
-//! What must survive a restart: the registered services as written, drains and reports. [`Document`] is the format of
-//! `services.json`. A line of `services.log` is a [`Stored`] with the services that have changed.
+//! What must survive a restart: the registered services as written, drains, weights and reports. [`Document`] is the
+//! format of `services.json`. A line of `services.log` is a [`Stored`] with the services that have changed.
 
 mod format_1;
 
@@ -20,8 +20,8 @@ use crate::config::consul::status::ConsulStatus;
 use crate::config::service::{Definition, Written};
 use crate::model::service::CheckStatus;
 
-/// The newest format of both files. It adds keys to format 1, which a document keeps while it has none of them.
-const FORMAT: u32 = 2;
+/// The newest format of both files. Each format adds keys, and a document has the lowest one that has all its keys.
+const FORMAT: u32 = 3;
 
 /// The stored state of the node, or a change of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -49,6 +49,9 @@ pub(super) struct StoredService {
     pub(super) is_drained: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) drain_reason: String,
+    /// The weight that an operator has set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) weight: Option<u16>,
     /// The errors of the failing `ttl` checks, by name. No attempt could find them again.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) failing: BTreeMap<String, String>,
@@ -79,8 +82,17 @@ struct Document {
     reports: BTreeMap<String, BTreeMap<String, StoredReport>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     drain_reasons: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    weights: Vec<StoredWeight>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     node_drain_reason: String,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+struct StoredWeight {
+    id: String,
+    weight: u16,
 }
 
 /// The part of `services.json` that all formats have, and the first line of `services.log`.
@@ -109,6 +121,18 @@ impl Header {
     }
 }
 
+impl Document {
+    fn lowest_format(&self) -> u32 {
+        if !self.weights.is_empty() {
+            3
+        } else if self.added_checks.is_empty() && format_1::has_keys_of(&self.registered, &self.consul) {
+            1
+        } else {
+            2
+        }
+    }
+}
+
 impl Stored {
     /// Reads the text of `services.json`.
     pub(super) fn decode(text: &str, path: &Path) -> Result<Self, ReadError> {
@@ -130,6 +154,9 @@ impl Stored {
         for (id, reason) in document.drain_reasons {
             stored.service(id).drain_reason = reason;
         }
+        for StoredWeight { id, weight } in document.weights {
+            stored.service(id).weight = Some(weight);
+        }
         for (id, errors) in document.failing {
             stored.service(id).failing = errors;
         }
@@ -141,11 +168,8 @@ impl Stored {
 
     /// The text of `services.json`.
     pub(super) fn encode(&self) -> serde_json::Result<String> {
-        let mut document = Document {
-            format: FORMAT,
-            node_drain_reason: self.node_drain_reason.clone(),
-            ..Document::default()
-        };
+        let mut document =
+            Document { node_drain_reason: self.node_drain_reason.clone(), ..Document::default() };
 
         for (id, service) in self.services.clone() {
             document.registered.extend(service.registered);
@@ -162,14 +186,15 @@ impl Stored {
             if !service.drain_reason.is_empty() {
                 document.drain_reasons.insert(id.clone(), service.drain_reason);
             }
+            if let Some(weight) = service.weight {
+                document.weights.push(StoredWeight { id: id.clone(), weight });
+            }
             if service.is_drained {
                 document.drained.insert(id);
             }
         }
 
-        if document.added_checks.is_empty() && format_1::has_keys_of(&document.registered, &document.consul) {
-            document.format = 1;
-        }
+        document.format = document.lowest_format();
         Ok(serde_json::to_string_pretty(&document)? + "\n")
     }
 
@@ -221,9 +246,10 @@ impl StoredService {
         };
     }
 
-    /// Whether it has a drain, a report or an added check.
+    /// Whether it has a drain, a weight, a report or an added check.
     pub(super) fn has_state(&self) -> bool {
         self.is_drained
+            || self.weight.is_some()
             || !self.failing.is_empty()
             || !self.reports.is_empty()
             || !self.added_checks.is_empty()

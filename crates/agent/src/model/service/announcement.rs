@@ -176,6 +176,8 @@ pub(super) fn without_texts(key: &str, record: &[u8]) -> Option<Vec<u8>> {
     clear_errors(&mut service.checks);
     if let Some(details) = &mut service.details {
         details.drain_reason.clear();
+        // The fields `weight` and `drained` have its effect.
+        details.weight_override = None;
     }
     service.details.take_if(|details| **details == Details::default());
     Some(json(&service))

@@ -20,6 +20,7 @@ pub(super) static NONE: Details = Details {
     locality: None,
     enable_tag_override: false,
     drain_reason: String::new(),
+    weight_override: None,
 };
 
 /// The rare fields of a service.
@@ -48,6 +49,9 @@ pub(crate) struct Details {
     /// Why the service is drained. It may be empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) drain_reason: String,
+    /// The weight that an operator has set. With 0, the service is drained, and its field `weight` is 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) weight_override: Option<u16>,
 }
 
 /// A further address of a service.

@@ -68,6 +68,7 @@ struct Record {
 struct Found {
     has_lease: bool,
     is_drained: bool,
+    has_weight_override: bool,
     /// Whether one of the two checks fails.
     is_failing: bool,
 }
@@ -133,6 +134,7 @@ impl Registrar {
             let found = services.entry(id).or_default();
             found.has_lease |= check == self.lease.name;
             found.is_drained |= item.is_drain();
+            found.has_weight_override |= item.weight_override.is_some();
             found.is_failing |= item.is_failing() && (check == self.lease.name || check == STATE_CHECK);
         }
         Ok(services)
@@ -176,15 +178,16 @@ impl Update<'_> {
         Ok(())
     }
 
-    /// A drained service is left to its lease, so that a restart of the container does not end the drain.
+    /// A service with an operator's drain or weight is left to its lease, so that both outlast a restart of the container.
     async fn remove(&mut self, found: Found) -> Result {
         let is_news = self.record.state.take().is_some();
-        if !found.is_drained {
+        if !found.is_drained && !found.has_weight_override {
             in_time(services::deregister(self.agent, self.id)).await?;
             self.log(None, "removed");
         } else if is_news || !found.is_failing {
             self.report(STATE_CHECK, Err("the container has ended".to_owned())).await?;
-            self.log(None, "the container has ended; keeping the drain");
+            let kept = if found.has_weight_override { "weight" } else { "drain" };
+            self.log(None, &format!("the container has ended; keeping the {kept}"));
         }
         Ok(())
     }

@@ -3,7 +3,9 @@
 use serfdom_agent::command_line::CollectTree;
 use serfdom_client::remote::health::HealthStatus::{Drained, Failed, Failing, Leaving, Passing, Unreachable};
 use serfdom_client::remote::members::{DRAINED, DRAINED_TAG};
-use serfdom_client::remote::services::{self, GroupDocument, InstanceDocument, ServiceDocument};
+use serfdom_client::remote::services::{
+    self, GroupDocument, InstanceDocument, ServiceDocument, WEIGHT_DEFAULT,
+};
 
 use super::*;
 use crate::table::for_people;
@@ -34,9 +36,14 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
     let has_drain = instances.iter().any(|instance| instance.status() == Some(Drained));
     let drained = if has_drain && !out.is_json { drained_members(&agent).await? } else { BTreeSet::new() };
 
-    let rows: Vec<_> = instances.iter().map(|instance| instance_row(instance, &drained)).collect();
+    let has_weights = instances.iter().any(|instance| instance.weight != WEIGHT_DEFAULT);
+    let rows: Vec<_> =
+        instances.iter().map(|instance| instance_row(instance, &drained, has_weights)).collect();
     let has_sites = instances.iter().any(|instance| instance.site.is_some());
     let mut heading = vec!["NODE", "ID", "ENDPOINT", "STATUS", "TAGS", "REASON"];
+    if has_weights {
+        heading.insert(4, "WEIGHT");
+    }
     if has_sites {
         heading.insert(1, "SITE");
     }
@@ -107,11 +114,21 @@ fn service_row(service: &ServiceDocument) -> Vec<Cell> {
     vec![(&service.name).into(), Cell(available.into(), style), Cell(tags.into(), Style::Dim)]
 }
 
-fn instance_row(instance: &InstanceDocument, drained_members: &BTreeSet<String>) -> Vec<Cell> {
+fn instance_row(
+    instance: &InstanceDocument,
+    drained_members: &BTreeSet<String>,
+    has_weights: bool,
+) -> Vec<Cell> {
     let mut reasons = reasons(instance);
     if instance.status() == Some(Drained) {
-        let subject = if drained_members.contains(&instance.node) { "its member" } else { "the service" };
-        reasons.insert(0, format!("{subject} is drained"));
+        let reason = if drained_members.contains(&instance.node) {
+            "its member is drained"
+        } else if instance.weight == 0 {
+            "its weight is 0"
+        } else {
+            "the service is drained"
+        };
+        reasons.insert(0, reason.to_owned());
     }
 
     let mut row: Vec<Cell> = vec![
@@ -122,6 +139,9 @@ fn instance_row(instance: &InstanceDocument, drained_members: &BTreeSet<String>)
         Cell(instance.tags.join(",").into(), Style::Dim),
         reasons.join("; ").into(),
     ];
+    if has_weights {
+        row.insert(4, instance.weight.to_string().into());
+    }
     if let Some(site) = &instance.site {
         row.insert(1, site.into());
     }
@@ -190,7 +210,7 @@ mod tests {
                 {"name": "http", "scope": "service", "status": "failing", "error": "\u{1b}[2J"},
             ],
         }));
-        let row = instance_row(&instance.expect("an instance"), &BTreeSet::new());
+        let row = instance_row(&instance.expect("an instance"), &BTreeSet::new(), false);
 
         assert_eq!(
             String::from_utf8_lossy(&for_people(&[], &[row], false)),

@@ -19,6 +19,10 @@ pub(super) const FLAGS: &[&str] = &[
     "tcp",
     "grpc",
     "grpc-tls",
+    "every",
+    "timeout",
+    "falls",
+    "rises",
     "ttl",
     "remove-after",
 ];
@@ -85,10 +89,8 @@ fn of_flags(flags: &Flags) -> Result<Request> {
         }
     }
     for key in ["port", "weight"] {
-        if let Some(text) = flags.given_text(key) {
-            let invalid =
-                |_| format!("Error: -{key} is {}; set a number from 1 to 65535", quote(text.as_bytes()));
-            service[key] = text.parse::<u16>().map_err(invalid)?.into();
+        if let Some(number) = number(flags, key)? {
+            service[key] = number;
         }
     }
 
@@ -97,6 +99,12 @@ fn of_flags(flags: &Flags) -> Result<Request> {
     let settings = settings.map_err(failed(context))?;
     validate(&settings).map_err(failed(context))?;
     Ok(Request { settings, context: context.to_owned() })
+}
+
+fn number(flags: &Flags, key: &str) -> Result<Option<Value>> {
+    let Some(text) = flags.given_text(key) else { return Ok(None) };
+    let invalid = |_| format!("Error: -{key} is {}; set a number from 1 to 65535", quote(text.as_bytes()));
+    Ok(Some(text.parse::<u16>().map_err(invalid)?.into()))
 }
 
 fn meta(flags: &Flags) -> Result<BTreeMap<String, String>> {
@@ -112,8 +120,22 @@ fn meta(flags: &Flags) -> Result<BTreeMap<String, String>> {
 
 /// One check for each of `-http`, `-tcp`, `-grpc` and `-ttl`.
 fn checks(flags: &Flags) -> Result<Vec<Value>> {
-    let kinds = ["http", "tcp", "grpc", "ttl"].into_iter();
+    let kinds = ["http", "tcp", "grpc"].into_iter();
     let mut checks: Vec<_> = kinds.filter_map(|kind| Some(json!({kind: flags.given(kind)?}))).collect();
+
+    for (key, value) in [
+        ("every", flags.given("every")),
+        ("timeout", flags.given("timeout")),
+        ("falls", number(flags, "falls")?),
+        ("rises", number(flags, "rises")?),
+    ] {
+        let Some(value) = value else { continue };
+        if checks.is_empty() {
+            return Err(Failure::Usage(format!("-{key} needs -http, -tcp or -grpc.")));
+        }
+        checks.iter_mut().for_each(|check| check[key] = value.clone());
+    }
+    checks.extend(flags.given("ttl").map(|ttl| json!({"ttl": ttl})));
 
     if let Some(has_tls) = flags.given("grpc-tls") {
         let Some(check) = checks.iter_mut().find(|check| check.get("grpc").is_some()) else {

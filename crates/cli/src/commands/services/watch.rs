@@ -1,6 +1,6 @@
 //! Prints the changes of instances.
 
-use serfdom_client::remote::services::{self, ChangeDocument, InstanceDocument};
+use serfdom_client::remote::services::{self, ChangeDocument, InstanceDocument, WEIGHT_DEFAULT};
 
 use super::list::{NOT_READ, endpoint, reasons};
 use super::*;
@@ -52,7 +52,11 @@ fn print(before: &[InstanceDocument], after: &[InstanceDocument], out: &mut Outp
         let mut line = format!("{time}  {:7}  {place}", change.event);
         if change.event != "removed" {
             let status = Style::of(instance.status()).apply(&escape_control(&instance.status), out.colours);
-            line += &format!("  {status}  {}", escape_control(reasons(instance).join("; ")));
+            let mut remarks = reasons(instance);
+            if instance.weight != WEIGHT_DEFAULT {
+                remarks.push(format!("weight {}", instance.weight));
+            }
+            line += &format!("  {status}  {}", escape_control(remarks.join("; ")));
         }
         out.record(line.trim_end(), &change);
     }

@@ -93,6 +93,7 @@ fn member_cannot_run_handlers_write_values_or_maintain_peers_beyond_its_role() {
     assert_fails(&web, &format!("keys -install {}", KEYS[1]), "1/2 nodes reported success");
     assert_fails(&web, "keys -rotate", "this needs a member with the role 'admin', not 'web'");
     assert_fails(&web, "drain -node=ops", &lacks("maintain", "ops"));
+    assert_fails(&web, "services weight -node=ops web 2", &lacks("maintain", "ops"));
     assert_fails(&web, "restart -node=ops", &lacks("maintain", "ops"));
 
     for refusal in [

@@ -6,8 +6,9 @@ use serfdom_client::remote::keys::Options;
 use serfdom_client::remote::services::{Selection, ServiceSettings};
 use serfdom_client::remote::values::Change;
 use serfdom_client::remote::wire::{
-    CopiesRequest, Drain, KeyRequest, MaintenanceCall, MemberCall, MemberDrain, NextRequest, OpenRequest,
-    PrefixRequest, Report, RestartRequest, RevertRequest, WaitRequest, WatchRequest, WriteRequest, name,
+    CopiesRequest, Drain, KeyRequest, MaintenanceCall, MemberCall, MemberDrain, MemberWeight, NextRequest,
+    OpenRequest, PrefixRequest, Report, RestartRequest, RevertRequest, WaitRequest, WatchRequest,
+    WriteRequest, name,
 };
 
 use crate::api::call::{InvalidCall, decode};
@@ -41,6 +42,7 @@ pub(in crate::api::rpc) enum AgentCall {
     MemberStatus(MaintenanceCall<()>),
     RestartMember(MaintenanceCall<RestartRequest>),
     DrainMember(MaintenanceCall<MemberDrain>),
+    SetWeight(MaintenanceCall<MemberWeight>),
     MemberVersions,
 
     ListServices(Selection),
@@ -103,6 +105,7 @@ impl Call {
             name::MAINTENANCE_STATUS => Self::Agent(AgentCall::MemberStatus(decode(body)?)),
             name::MAINTENANCE_RESTART => Self::Agent(AgentCall::RestartMember(decode(body)?)),
             name::MAINTENANCE_DRAIN => Self::Agent(AgentCall::DrainMember(decode(body)?)),
+            name::MAINTENANCE_WEIGHT => Self::Agent(AgentCall::SetWeight(decode(body)?)),
             name::MAINTENANCE_VERSIONS => Self::Agent(AgentCall::MemberVersions),
 
             name::QUERIES_WATCH => Self::Query(QueryCall::Watch(decode(body)?)),

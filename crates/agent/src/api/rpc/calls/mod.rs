@@ -46,6 +46,9 @@ pub(super) async fn execute(core: &Core, caller: Caller, call: AgentCall) -> Out
         AgentCall::DrainMember(call) => {
             Ok(encode(&core.drain_member(local, call.member.as_deref(), &call.body).await))
         }
+        AgentCall::SetWeight(call) => {
+            Ok(encode(&core.set_member_weight(local, call.member.as_deref(), &call.body).await))
+        }
         AgentCall::MemberVersions => Ok(encode(&core.member_versions())),
 
         AgentCall::ListServices(selection) => services::list(core, selection).await,

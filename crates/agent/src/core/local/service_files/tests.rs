@@ -148,8 +148,8 @@ fn damage_is_reported_and_costs_only_its_lines() {
         assert!(found.contains(error) && found.is_empty() == error.is_empty(), "{found}");
     }
 
-    directory.write(LOG_NAME, "{\"format\":3}\n");
-    assert!(matches!(check_services(directory.path()), Err(ReadError::Format { found: 3, .. })));
+    directory.write(LOG_NAME, "{\"format\":4}\n");
+    assert!(matches!(check_services(directory.path()), Err(ReadError::Format { found: 4, .. })));
 }
 
 #[test]

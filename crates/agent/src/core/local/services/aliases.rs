@@ -50,7 +50,7 @@ impl Services {
 
         let other_checks = |entry: &Entry| {
             let others = entry.checks.iter().filter(|running| local_target(running, name).is_none());
-            outcome_of(entry.is_drained, others.map(RunningCheck::result))
+            outcome_of(entry.counts_as_drained(), others.map(RunningCheck::result))
         };
         let mut of_node = outcome_of(is_drained, node_checks);
         if let Some(entry) = self.entries.get(NODE_ID) {

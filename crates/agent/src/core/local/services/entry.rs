@@ -1,4 +1,4 @@
-//! One service of this node, with its drain and the states of its checks. The time is an argument.
+//! One service of this node, with its drain, its weight and the states of its checks. The time is an argument.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +22,8 @@ pub(super) struct Entry {
     pub(super) is_drained: bool,
     /// Empty if the service is not drained, or no client has given a reason.
     pub(super) drain_reason: String,
+    /// The weight that an operator has set in place of that of the definition.
+    pub(super) weight: Option<u16>,
     /// In the order of the definition.
     pub(super) checks: Vec<RunningCheck>,
 }
@@ -40,11 +42,12 @@ pub(super) struct RunningCheck {
 }
 
 impl Entry {
-    /// Creates an entry that takes over the drain, and the states of the checks, from the one with the same ID.
+    /// Creates an entry that takes over the drain, the weight and the states of the checks from the one with the same ID.
     pub(super) fn new(definition: Definition, previous: Option<Self>, now: Instant) -> Self {
         let is_drained = previous.as_ref().is_some_and(|previous| previous.is_drained);
         let drain_reason =
             previous.as_ref().map(|previous| previous.drain_reason.clone()).unwrap_or_default();
+        let weight = previous.as_ref().and_then(|previous| previous.weight);
 
         let reported = previous.iter().flat_map(|previous| &previous.checks).filter(|it| it.keeps_report());
         let mut reports: BTreeMap<_, _> =
@@ -66,11 +69,15 @@ impl Entry {
                     .with_report(reports.remove(&check.name), now),
             });
         }
-        Self { definition, is_drained, drain_reason, checks }
+        Self { definition, is_drained, drain_reason, weight, checks }
     }
 
     pub(super) fn is_registered(&self) -> bool {
         self.definition.origin == Origin::Client
+    }
+
+    pub(super) fn counts_as_drained(&self) -> bool {
+        self.is_drained || self.weight == Some(0)
     }
 
     pub(super) fn is_failing(&self) -> bool {
@@ -100,6 +107,9 @@ impl Entry {
         if !self.drain_reason.is_empty() {
             service.details.get_or_insert_default().drain_reason.clone_from(&self.drain_reason);
         }
+        if let Some(weight) = self.weight {
+            service.override_weight(weight);
+        }
         service
     }
 
@@ -107,6 +117,7 @@ impl Entry {
     pub(super) fn stored(&self) -> StoredService {
         let mut stored = StoredService::default();
         stored.set_definition(&self.definition);
+        stored.weight = self.weight;
         stored.is_drained = self.is_drained;
         stored.drain_reason.clone_from(&self.drain_reason);
 
@@ -121,8 +132,9 @@ impl Entry {
         stored
     }
 
-    /// Takes the drain and the reports from the last run.
+    /// Takes the drain, the weight and the reports from the last run.
     pub(super) fn restore(&mut self, stored: &StoredService) {
+        self.weight = stored.weight;
         if stored.is_drained {
             self.is_drained = true;
             self.drain_reason = public_reason(&stored.drain_reason);
@@ -137,6 +149,7 @@ impl Entry {
 
     pub(super) fn handover(&self, now: Instant) -> HandedService {
         let mut handed = HandedService::of(&self.definition);
+        handed.weight = self.weight;
         handed.is_drained = self.is_drained;
         handed.drain_reason.clone_from(&self.drain_reason);
 
@@ -149,6 +162,7 @@ impl Entry {
     /// The entry that the last agent had for this definition. No attempt of it is requested yet.
     pub(super) fn from_handover(definition: Definition, handed: &HandedService, now: Instant) -> Self {
         let mut entry = Self::new(definition, None, now);
+        entry.weight = handed.weight;
         entry.is_drained = handed.is_drained;
         entry.drain_reason.clone_from(&handed.drain_reason);
 

@@ -118,6 +118,24 @@ impl Local {
         receiver
     }
 
+    /// Overrides the weight of one service. `None` restores that of its definition.
+    pub(in crate::core::local) fn set_weight(
+        &mut self,
+        id: &str,
+        weight: Option<u16>,
+        now: Instant,
+    ) -> oneshot::Receiver<ServiceResult> {
+        if let Err(error) = self.check_running().and_then(|()| self.services.set_weight(id, weight)) {
+            return rejected(error);
+        }
+
+        let (client, receiver) = oneshot::channel();
+        let unsaved = if weight.is_some() { self.missing_data_dir() } else { None };
+        let reply = Reply::to(Client::Service(client)).warning_of(Volatile::Weight, unsaved);
+        self.reply_after(reply, &[Target::MemberState, Target::ServicesFile], now);
+        receiver
+    }
+
     pub(super) fn end_storing_service(&mut self, result: &Result<(), WriteError>, now: Instant) {
         for Registration { definition, stored, client } in mem::take(&mut self.storing_services).registrations
         {

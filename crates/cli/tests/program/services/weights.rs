@@ -1,0 +1,201 @@
+//! `serf services weight`. `tests/integration/canary.py` counts the requests behind real proxies.
+
+use serde_json::{Value, json};
+
+use crate::drains::{reload, restart, started};
+use crate::harness::consul::{column, put};
+use crate::harness::dns::{ask, outcome, query};
+use crate::harness::host::{Host, form_cluster};
+use crate::harness::http::get;
+use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
+use crate::service_discovery::run;
+
+fn blue_and_green() -> Value {
+    json!({"services": [
+        {"name": "web", "id": "blue", "port": 80, "tags": ["blue", "shop"], "weight": 3},
+        {"name": "web", "id": "green", "port": 81, "tags": ["green", "shop"]},
+    ]})
+}
+
+#[track_caller]
+fn succeed(agent: &Host, command: &str, arguments: &str) -> String {
+    let (is_success, text) = run(agent, command, arguments);
+    assert!(is_success, "{arguments}: {text}");
+    text
+}
+
+#[track_caller]
+fn assert_fails(agent: &Host, arguments: &str, error: &str) {
+    let (is_success, text) = run(agent, "services", arguments);
+    assert!(!is_success && text.contains(error), "{arguments}: {text}");
+}
+
+/// Waits until the instances of `web` have these values in a field.
+fn wait_field(agent: &Host, field: &str, wanted: &Value) {
+    until(&format!("{field} is {wanted}"), || {
+        let instances: Vec<Value> =
+            serde_json::from_str(&run(agent, "services", "web -format=json").1).ok()?;
+        let found: Value = instances.iter().map(|instance| instance[field].clone()).collect();
+        (found == *wanted).then_some(())
+    });
+}
+
+fn wait_weights(agent: &Host, weights: &[u16]) {
+    wait_field(agent, "weight", &json!(weights));
+}
+
+#[test]
+fn one_command_sets_the_weights_of_all_members_and_the_highest_first() {
+    let (a, b) = (InProcess::start("a", blue_and_green()), InProcess::start("b", blue_and_green()));
+    form_cluster(&[&a, &b]);
+    wait_weights(&a, &[3, 1, 3, 1]);
+
+    let text = succeed(&a, "services", "weight web green=0 BLUE=9");
+    assert!(text.starts_with("The service 'blue' on 'a' has the weight 9\n"), "{text}");
+    assert!(text.contains("will not survive a restart of the agent: set data_dir"), "{text}");
+    wait_weights(&b, &[9, 0, 9, 0]);
+    let table = succeed(&b, "services", "web");
+    assert!(table.contains("drained  0  green,shop  its weight is 0"), "{table}");
+
+    succeed(&a, "services", "weight web blue=0 green=reset");
+    wait_weights(&b, &[0, 1, 0, 1]);
+
+    let text = succeed(&a, "services", "weight -node=b blue reset -format=json");
+    assert_eq!(
+        serde_json::from_str::<Value>(&text).expect("JSON"),
+        json!({"node": "b", "id": "blue", "weight": 3})
+    );
+    succeed(&b, "services", "weight -node=a web shop=65535");
+    wait_weights(&a, &[65535, 65535, 3, 1]);
+}
+
+#[test]
+fn weight_survives_a_reload_a_registration_and_a_crash_but_not_its_service() {
+    let mut config = blue_and_green();
+    config["data_dir"] = json!("data");
+    let mut agent = started("a", &config);
+    succeed(&agent, "services", "register -name=web -port=82");
+    succeed(&agent, "services", "weight web 7");
+    succeed(&agent, "services", "weight blue 0");
+
+    config["services"][0]["weight"] = json!(5);
+    reload(&agent, &config);
+    agent.wait_log("service 'blue' keeps the weight 0");
+    succeed(&agent, "services", "register -name=web -port=83 -weight=2");
+    restart(&mut agent);
+    wait_weights(&agent, &[0, 1, 7]);
+
+    succeed(&agent, "services", "weight blue reset");
+    succeed(&agent, "services", "deregister web");
+    succeed(&agent, "services", "register -name=web -port=83 -weight=2");
+    wait_weights(&agent, &[5, 1, 2]);
+    assert!(agent.read("data/services.json").contains("\"format\": 1"));
+}
+
+#[cfg(unix)]
+#[test]
+fn weight_survives_a_restart_in_place_without_a_data_directory() {
+    let agent = started("a", &blue_and_green());
+    succeed(&agent, "services", "weight web blue=0 green=4");
+
+    succeed(&agent, "restart", "-node=a");
+
+    wait_weights(&agent, &[0, 4]);
+}
+
+#[test]
+fn weight_0_and_a_drain_end_independently() {
+    let agent = InProcess::start("a", blue_and_green());
+    succeed(&agent, "services", "weight blue 0");
+    succeed(&agent, "drain", "-service=blue on");
+
+    let text = succeed(&agent, "drain", "-service=blue off");
+    assert!(text.contains("`serf services weight blue reset`"), "{text}");
+    wait_field(&agent, "available", &json!([false, true]));
+
+    succeed(&agent, "drain", "-node=a -service=blue");
+    succeed(&agent, "services", "weight blue 2");
+    wait_weights(&agent, &[2, 1]);
+    wait_field(&agent, "status", &json!(["drained", "passing"]));
+    assert!(!run(&agent, "checks", "-format=json").1.contains("weight 0"));
+}
+
+#[test]
+fn weight_0_leaves_dns_and_is_a_maintenance_for_consul() {
+    let (agent, api) = InProcess::with_consul("a", json!({"dns_addr": ":0"}));
+    for (id, address) in [("blue", "127.0.0.2"), ("green", "127.0.0.3")] {
+        let weights = json!({"Passing": 10, "Warning": 5});
+        put(
+            &api,
+            "service/register",
+            &json!({"Name": "web", "ID": id, "Address": address, "Port": 80, "Weights": weights}),
+        );
+    }
+    succeed(&agent, "services", "weight blue 2");
+    succeed(&agent, "services", "weight green 0");
+
+    // The types are A and SRV.
+    for rtype in [1, 33] {
+        let answers = || outcome(&ask(agent.dns(), &query("web.service.serf", rtype, &[])));
+        until("one answer", || (answers() == (0, 1)).then_some(()));
+    }
+    let passing = || column(&get(&api, "/v1/health/service/web?passing"), "/Service/Weights");
+    until("one instance", || (passing() == json!([{"Passing": 2, "Warning": 2}])).then_some(()));
+    assert_eq!(get(&api, "/v1/agent/checks").json()["_service_maintenance:green"]["Notes"], "weight 0");
+}
+
+#[test]
+fn last_available_instance_gets_weight_0_only_with_allow_outage() {
+    let agent = InProcess::start("a", blue_and_green());
+    succeed(&agent, "services", "register -name=other -port=82");
+    assert_fails(&agent, "weight web blue=0 green=0", "would have no available instance");
+
+    succeed(&agent, "drain", "-service=green on");
+    wait_field(&agent, "available", &json!([true, false]));
+    assert_fails(&agent, "weight web blue=0 green=1", "add -allow-outage");
+    assert_fails(&agent, "weight blue 0", "add -allow-outage");
+    wait_weights(&agent, &[3, 1]);
+
+    succeed(&agent, "services", "weight web shop=0 -allow-outage");
+    wait_weights(&agent, &[0, 0]);
+}
+
+#[test]
+fn rejection_stops_the_lower_weights_but_a_failed_member_does_not() {
+    let mut config = blue_and_green();
+    config["disable_remote_maintenance"] = json!(true);
+    let (a, mut b) = (InProcess::start("a", blue_and_green()), started("b", &config));
+    form_cluster(&[&a, &b]);
+    wait_weights(&a, &[3, 1, 3, 1]);
+
+    assert_fails(&a, "weight web blue=9 green=0", "disable_remote_maintenance");
+    wait_weights(&a, &[9, 1, 3, 1]);
+
+    b.kill_after_probe_by(&a);
+    a.wait_status("b", "failed");
+    assert_fails(&a, "weight web blue=9 green=0", "the member 'b' has failed");
+    wait_weights(&a, &[9, 0, 3, 1]);
+}
+
+#[test]
+fn invalid_command_changes_no_weight() {
+    let agent = InProcess::start("a", blue_and_green());
+    for (arguments, error) in [
+        ("weight", "no member has the service 'weight'"),
+        ("weight blue", "serf services weight ID WEIGHT"),
+        ("weight web blue=2 green", "serf services weight ID WEIGHT"),
+        ("weight blue 65536", "\"65536\"; set a number from 0 to 65535"),
+        ("weight web blue=9 green=10%", "\"10%\"; set a number"),
+        ("weight web 2", "has no service with the ID 'web'"),
+        ("weight blue 2 -node=c", "there is no member 'c'"),
+        ("weight web blue=9 gren=1", "no selected instance has the tag 'gren'"),
+        ("weight web blue=9 shop=1", "the service 'blue' on 'a' has two of these tags"),
+    ] {
+        assert_fails(&agent, arguments, error);
+    }
+    wait_weights(&agent, &[3, 1]);
+
+    succeed(&agent, "services", "register -name=weight -port=82");
+    until("the service is listed", || run(&agent, "services", "weight").1.contains(":82").then_some(()));
+}
