@@ -12,7 +12,7 @@ use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "services",
-    synopsis: "List, watch and register services, and set weights",
+    synopsis: "List, watch and register services",
     usage: "[options] [ACTION] [ARGUMENT...]",
     about: "Show the services of the cluster, or change those of the agent's node. The actions are:\n\
         `list [NAME]` lists all services, or the instances of one with their status. It is the default action, so \
