@@ -14,6 +14,13 @@ GUIDES = Path(__file__).resolve().parents[2] / "docs/guides"
 CANARY = (GUIDES / "canary.md").read_text()
 PORTS = {"HAProxy": 8000, "nginx": 8001, "HAProxy with DNS": 8002, "Caddy": 8003, "Traefik": 8004}
 REQUESTS = 120
+# HAProxy ignores the signal during a reload, so the script waits for the end of its own.
+RELOAD_HAPROXY = """#!/bin/sh
+loads() { grep -c 'Loading success' haproxy.log; }
+before=$(loads)
+kill -USR2 "$1"
+while [ "$(loads)" = "$before" ]; do sleep 0.1; done
+"""
 
 
 def block(path):
@@ -37,17 +44,18 @@ def start_agents():
     until("the blue instances", lambda: "3 of 6" in run("serf services"))
 
 
-def follow_template(name, signal, start_proxy):
+def follow_template(name, reload, start_proxy):
     write(f"{name}.j2", block(f"/etc/serf/{name}.j2"))
     write(f"/run/{name}", run(f"serf render {name}.j2"))
     proxy = start_proxy()
-    start(f"render-{name}", f"serf render -to=/run/{name} -then='kill -{signal} {proxy.pid}' {name}.j2")
+    start(f"render-{name}", f"serf render -to=/run/{name} -then='{reload} {proxy.pid}' {name}.j2")
 
 
 def start_proxies():
     """Returns their ports by name."""
-    follow_template("haproxy.cfg", "USR2", lambda: start("haproxy", "haproxy -W -f /run/haproxy.cfg"))
-    follow_template("nginx.conf", "HUP", lambda: start_nginx("proxy", "include /run/nginx.conf;"))
+    write("reload-haproxy", RELOAD_HAPROXY)
+    follow_template("haproxy.cfg", "reload-haproxy", lambda: start("haproxy", "haproxy -W -f /run/haproxy.cfg"))
+    follow_template("nginx.conf", "kill -HUP", lambda: start_nginx("proxy", "include /run/nginx.conf;"))
 
     write("dns.cfg", block("/etc/haproxy/haproxy.cfg"))
     start("haproxy-dns", "haproxy -f dns.cfg")
