@@ -1,4 +1,5 @@
 # Three agents that find each other through DNS. They need the Secret `serf`: see README.md.
+# Use `kubectl apply --server-side`: without it, a later change confuses the TCP and UDP ports of one number.
 apiVersion: v1
 kind: Service
 metadata:
@@ -48,8 +49,8 @@ spec:
   replicas: 3
   # By default, the second pod would wait until the first is ready, and the first for the second.
   podManagementPolicy: Parallel
-  # The volume of a removed pod would keep a keyring that misses later rotations.
-  persistentVolumeClaimRetentionPolicy: { whenScaled: Delete, whenDeleted: Retain }
+  # After a scale-down to zero, only the volumes have the shared values.
+  persistentVolumeClaimRetentionPolicy: { whenScaled: Retain, whenDeleted: Retain }
   selector:
     matchLabels: { app.kubernetes.io/name: serf }
   template:
@@ -59,7 +60,7 @@ spec:
       automountServiceAccountToken: false
       # The variables of Services would begin with SERF_, as settings do.
       enableServiceLinks: false
-      # 20 s to hand the shared values over, 6 s for the leave, and 20 s for templates.
+      # 5 s for preStop, 20 s to hand the shared values over, 6 s for the leave, and 20 s for templates.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
@@ -92,7 +93,10 @@ spec:
             # The search list of the pod adds the namespace and the domain of the cluster.
             - { name: SERF_RETRY_JOIN, value: dnssrv+_gossip._tcp.serf-seeds }
             - { name: SERF_RETRY_INTERVAL, value: 5s }
+            # Our image stops with SIGINT, but one of your own may get SIGTERM.
             - { name: SERF_LEAVE_ON_TERMINATE, value: "true" }
+            # DNS lists no sidecars. After a stop of all pods, the snapshot leads back to them.
+            - { name: SERF_REJOIN_AFTER_LEAVE, value: "true" }
             - { name: SERF_DATA_DIR, value: /var/lib/serf }
             # The Secret has the key for a new volume. After that the keyring counts, so a rotation survives restarts.
             - { name: SERF_ENCRYPT_KEY_FILE, value: /etc/serf/secret/key }
@@ -116,6 +120,8 @@ spec:
             httpGet: { path: /readyz, port: http }
             periodSeconds: 5
             timeoutSeconds: 5
+          # The Service sends requests for a moment after the stop begins. Before Kubernetes 1.30, remove the next line.
+          lifecycle: { preStop: { sleep: { seconds: 5 } } }
           # No limit for the CPU: a throttled agent answers late, and its peers suspect it.
           resources:
             requests: { cpu: 50m, memory: 64Mi }
