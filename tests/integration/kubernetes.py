@@ -290,10 +290,14 @@ def reuse_address():
     """a cluster with the same key takes the address of a crashed pod, and does not merge; the pod returns"""
     crashed = pods()["serf-2"]
     address = crashed["status"]["podIP"]
-    cluster.freeze(crashed)
+    cluster.send_signal(crashed, "SIGSTOP")
     eventually("the failure", lambda: statuses(serf("serf-0"))["serf-2"], "failed")
     expect_budget()
-    run("kubectl scale statefulset/serf --replicas=2 && kubectl delete pod serf-2 --now")
+
+    run("kubectl scale statefulset/serf --replicas=2")
+    eventually("the stop", lambda: "deletionTimestamp" in pods()["serf-2"]["metadata"])
+    cluster.send_signal(crashed, "SIGKILL")
+    eventually("the end of the pod", lambda: "serf-2" not in pods())
 
     cluster.set_next_address(address)
     run("kubectl create namespace two")
@@ -353,7 +357,7 @@ def test(program):
         raise
 
     assert not guide.unused, f"blocks of the guide that did not run: {guide.unused}"
-    print(f"all agents have all {len(written)} values")
+    print(f"{time.monotonic() - started:3.0f} s: all agents have all {len(written)} values")
 
 
 if __name__ == "__main__":

@@ -56,7 +56,8 @@ def start_control_plane():
 
     common = "--kubeconfig=kubeconfig --leader-elect=false --secure-port=0"
     start("controllers", f"kube-controller-manager {common} --flex-volume-plugin-dir=/run/volume-plugins")
-    start("scheduler", f"kube-scheduler {common}")
+    # A busy scheduler can miss the change of a claim, and would try its pod again only after 5 minutes.
+    start("scheduler", f"kube-scheduler {common} --pod-max-in-unschedulable-pods-duration=5s")
 
 
 def start_containerd():
@@ -121,7 +122,9 @@ def start_node():
 def create_volumes():
     """A default storage class with local volumes. As with a provisioner, each new claim gets an empty one."""
     metadata = {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}
-    items = [{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": metadata, "provisioner": "kubernetes.io/no-provisioner"}]
+    binding = {"provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": "WaitForFirstConsumer"}
+    items = [{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": metadata, **binding}]
+
     any_node = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
     for number in range(VOLUMES):
         path = Path(f"/var/lib/volumes/volume-{number}")
@@ -153,10 +156,10 @@ def start_dns():
     start("coredns", "coredns")
 
 
-def freeze(pod):
-    """Stops the pod's process, so that it answers no peer and handles no signal."""
+def send_signal(pod, name):
+    """Signals the process of the pod, without the knowledge of the kubelet."""
     [container] = pod["status"]["containerStatuses"]
-    run(f"ctr -a {SOCKET} -n k8s.io tasks kill -s SIGSTOP {container['containerID'].removeprefix('containerd://')}")
+    run(f"ctr -a {SOCKET} -n k8s.io tasks kill -s {name} {container['containerID'].removeprefix('containerd://')}")
 
 
 def set_next_address(address):
