@@ -83,6 +83,7 @@ impl EventFilter {
 
 /// An event in JSON, for event handlers, the HTTP API and `serf monitor`.
 #[derive(Debug, Serialize, ToSchema)]
+// openapi-python-client cannot read a reference in a flattened variant, so the payloads are inline.
 #[schema(as = Event)]
 #[serde(untagged)]
 pub enum EventDocument {
@@ -105,6 +106,7 @@ pub enum EventDocument {
         coalesce: bool,
         /// The payload.
         #[serde(flatten)]
+        #[schema(inline)]
         payload: Payload,
     },
     /// A query.
@@ -120,6 +122,7 @@ pub enum EventDocument {
         source: Option<String>,
         /// The payload.
         #[serde(flatten)]
+        #[schema(inline)]
         payload: Payload,
     },
 }

@@ -16,4 +16,5 @@ mod local_api;
 mod recordings;
 mod remote;
 mod rpc;
+mod value_changes;
 mod web_page;

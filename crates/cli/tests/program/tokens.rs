@@ -187,6 +187,12 @@ fn http_routes() -> Vec<Route<'static>> {
         ("GET /v1/kv", "", NONE),
         ("GET /v1/kv?prefix=app", "", NONE),
         ("GET /v1/kv-history?key=db/x", "", NONE),
+        ("GET /v1/kv-changes", "", NONE),
+        ("GET /v1/kv-changes?prefix=app", "", NONE),
+        ("GET /v1/kv-changes?key=db/x", "", NONE),
+        ("PUT /v1/kv/-?full_key=app/y", "1", VALUE),
+        ("PUT /v1/kv/-?full_key=db/x", "1", NONE),
+        ("GET /v1/kv/-?full_key=db/x", "", NONE),
         ("DELETE /v1/kv/db/x", "", NONE),
     ]
 }
@@ -602,8 +608,14 @@ fn reload_closes_only_the_connections_of_a_removed_token() {
         ""
     );
 
-    let mut stream = open(&address, secret, "/v1/service-changes");
-    stream.read_exact(&mut [0; 12]).expect("a response");
+    let streams =
+        ["/v1/service-changes", "/v1/kv-changes?prefix=app/", "/v1/kv-changes?key=app/x"].map(|url| {
+            let mut stream = open(&address, secret, url);
+            let mut status = [0; 12];
+            stream.read_exact(&mut status).expect("a response");
+            assert_eq!(&status, b"HTTP/1.1 200", "{url}");
+            stream
+        });
 
     let index = index(&request(&consul, secret, "GET /v1/kv/app/x", ""));
     let blocked = open(&consul, secret, &format!("/v1/kv/app/x?index={index}&wait=10m"));
@@ -614,7 +626,9 @@ fn reload_closes_only_the_connections_of_a_removed_token() {
     reload(&agent, &config(&tokens[..1]));
 
     read_to_end(watch.stream);
-    read_to_end(stream);
+    for stream in streams {
+        read_to_end(stream);
+    }
     assert!(read_to_end(blocked).is_empty());
     assert_eq!(request(&address, secret, "GET /v1/members", "").status, 401);
     assert_eq!(error_of(&mut kept, 3, &Request::Members), "");

@@ -15,11 +15,11 @@ use serde_json::json;
 use serfdom::{Event, Name};
 
 use super::connection::Context;
-use super::error::{ApiResult, bad_request, forbidden, node_error, try_later};
+use super::error::{ApiError, ApiResult, bad_request, forbidden, node_error, try_later};
 use super::parameters::NoParameters;
 use super::socket::Socket;
 use crate::api::connection_limit::{ActiveRequest, Resource};
-use crate::model::events::{EventDocument, EventFilter, KINDS};
+use crate::model::events::{EventDocument, EventFilter, KINDS, VALUES_KIND};
 use crate::model::tokens::{Need, Right};
 use crate::support::text::quote;
 
@@ -42,10 +42,7 @@ pub(super) struct Subscription {
 #[utoipa::path(get, path = "/v1/events", params(Subscription), responses((status = 200,
     description = "An endless stream of events.", body = EventDocument, content_type = "text/event-stream")))]
 pub(super) async fn stream_events(cx: Context, Query(subscription): Query<Subscription>) -> ApiResult {
-    let filters = EventFilter::parse_list(&subscription.r#type).map_err(|filter| {
-        let hint = format!("expected {}, user:NAME or query:NAME, separated by commas", KINDS.join(", "));
-        bad_request(format!("invalid type {}: {hint}", quote(filter.as_bytes())))
-    })?;
+    let filters = EventFilter::parse_list(&subscription.r#type).map_err(invalid_type)?;
     let active = cx.slot.hold(Resource::EventStream).map_err(try_later)?;
 
     // Subscribe before the response is sent: the client then misses no event that follows the response.
@@ -57,6 +54,15 @@ pub(super) async fn stream_events(cx: Context, Query(subscription): Query<Subscr
     };
     let events = events.filter_map(move |event| ready(cluster_event(&event, &filters, &on_lost)));
     Ok(event_stream(probed(events, socket), active))
+}
+
+fn invalid_type(filter: &str) -> ApiError {
+    let hint = if filter.split(':').next() == Some(VALUES_KIND) {
+        "GET /v1/kv-changes?prefix=PREFIX streams the shared values".to_owned()
+    } else {
+        format!("expected {}, user:NAME or query:NAME, separated by commas", KINDS.join(", "))
+    };
+    bad_request(format!("invalid type {}: {hint}", quote(filter.as_bytes())))
 }
 
 /// Converts an event that passes one of the filters. The number of lost events includes those that would not pass.

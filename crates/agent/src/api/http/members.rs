@@ -172,11 +172,13 @@ pub(super) async fn coordinates(cx: Context, Query(Selection { node }): Query<Se
 #[into_params(parameter_in = Query)]
 pub(super) struct Pair {
     /// Name of a member. Required unless `to` is given.
+    #[param(min_length = 1)]
     node: Option<String>,
     /// Name of another member. Default: the agent's own node.
     other: Option<String>,
     /// Use `node`. With `to`, the response has `from`, `to` and `seconds`.
     #[deprecated]
+    #[param(min_length = 1)]
     to: Option<String>,
     /// Use `other`. Only valid with `to`.
     #[deprecated]

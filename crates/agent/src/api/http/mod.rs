@@ -24,6 +24,7 @@ mod socket;
 mod status;
 mod stream;
 mod tls;
+mod value_changes;
 mod values;
 
 use std::net::SocketAddr;

@@ -6,8 +6,8 @@ use std::{env, fs};
 use axum::body::Body;
 use axum::http::{Method, Request, StatusCode};
 use serde::Serialize;
-use serde_json::Value;
 use serde_json::ser::{PrettyFormatter, Serializer};
+use serde_json::{Value, json};
 use tower_service::Service as _;
 use utoipa::OpenApi;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
@@ -17,7 +17,7 @@ use super::error::ErrorDocument;
 use super::routes::{OPENAPI, router};
 use super::{
     deprecated, events, history, local, maintenance, members, queries, service_discovery, services, status,
-    values,
+    value_changes, values,
 };
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/api/http");
@@ -65,6 +65,7 @@ const DEPRECATED: [&str; 3] = ["/v1/event", "/v1/query", "/v1/stats"];
     status::scrape_metrics,
     status::health,
     status::ready,
+    value_changes::stream_value_changes,
     values::list_values,
     values::get_value,
     values::value_history,
@@ -73,7 +74,7 @@ const DEPRECATED: [&str; 3] = ["/v1/event", "/v1/query", "/v1/stats"];
 ))]
 struct Description;
 
-fn document() -> utoipa::openapi::OpenApi {
+fn document() -> Value {
     let mut document = Description::openapi();
 
     let token = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
@@ -92,7 +93,39 @@ fn document() -> utoipa::openapi::OpenApi {
             }
         }
     }
+
+    let mut document = serde_json::to_value(document).expect("string keys");
+    for operations in document["paths"].as_object_mut().expect("paths").values_mut() {
+        for operation in operations.as_object_mut().expect("operations").values_mut() {
+            let parameters = operation.get_mut("parameters").and_then(Value::as_array_mut);
+            parameters.into_iter().flatten().for_each(forbid_empty_text);
+        }
+    }
+
+    for (pointer, keyword, value) in further_rules() {
+        document.pointer_mut(pointer).expect(pointer)[keyword] = value;
+    }
     document
+}
+
+/// The rules of handlers that the attributes lack: the place in the document, a keyword, and its value.
+fn further_rules() -> [(&'static str, &'static str, Value); 5] {
+    [
+        ("/paths/~1v1~1members/get/parameters/2/schema/items", "pattern", json!("^[^=]+=")),
+        ("/components/schemas/TagChanges", "patternProperties", json!({"^$": {"type": "null"}})),
+        ("/components/schemas/ServiceSettings/properties/name", "minLength", json!(1)),
+        ("/components/schemas/ServiceSettings/properties/tags/items", "minLength", json!(1)),
+        ("/components/schemas/ServiceSettings/properties/meta/propertyNames", "minLength", json!(1)),
+    ]
+}
+
+/// The rules that hold for all routes.
+fn forbid_empty_text(parameter: &mut Value) {
+    if parameter["in"] == "path" || parameter["name"] == "service" {
+        parameter["schema"]["minLength"] = 1.into();
+    } else if parameter["name"] == "tag" {
+        parameter["schema"]["items"]["minLength"] = 1.into();
+    }
 }
 
 /// The method and the route of each operation of the document.

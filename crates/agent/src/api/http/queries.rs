@@ -52,6 +52,7 @@ pub(super) struct QueryRequest {
     request_ack: bool,
     /// Number of members that relay a copy of each response, in case a datagram is lost.
     #[serde(default)]
+    #[schema(maximum = 255)]
     relay_factor: u8,
 }
 

@@ -42,6 +42,7 @@ const RULES: &[Rule] = &[
     ("POST", "/v1/queries", AnyPattern(Query)),
     ("POST", "/v1/query", AnyPattern(Query)),
     ("GET", "/v1/kv", AnyPattern(ReadValue)),
+    ("GET", "/v1/kv-changes", AnyPattern(ReadValue)),
     ("GET", "/v1/kv-history", AnyPattern(ReadValue)),
     ("GET", "/v1/kv/{*key}", AnyPattern(ReadValue)),
     ("PUT DELETE", "/v1/kv/{*key}", AnyPattern(Value)),

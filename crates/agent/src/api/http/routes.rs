@@ -23,7 +23,7 @@ use super::connection::{Client, Context};
 use super::error::{ApiError, ApiResult, bad_request, error_document};
 use super::{
     deprecated, events, history, local, maintenance, members, page, queries, rights, service_discovery,
-    services, status, values,
+    services, status, value_changes, values,
 };
 use crate::api::WRONG_TOKEN_DELAY;
 use crate::api::connection_limit::ActiveRequest;
@@ -57,6 +57,7 @@ pub(super) fn router() -> Router {
         .route("/v1/services", get(services::list_services))
         .route("/v1/services/{name}", get(services::list_instances))
         .route("/v1/service-changes", get(services::stream_service_changes))
+        .route("/v1/kv-changes", get(value_changes::stream_value_changes))
         .route("/v1/sd/prometheus", get(service_discovery::prometheus::prometheus_targets))
         .route("/v1/sd/traefik", get(service_discovery::traefik::traefik_services))
         .route("/v1/render/{name}", get(service_discovery::render))

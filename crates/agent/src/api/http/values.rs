@@ -19,7 +19,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::connection::Context;
 use super::error::{ApiError, ApiResult, bad_request, forbidden, node_error, unavailable};
-use super::parameters::{NoParameters, not_empty};
+use super::parameters::not_empty;
 use crate::core::values::error::ValueError;
 use crate::core::values::history::with_origin;
 use crate::model::tokens::{Need, Right};
@@ -59,6 +59,16 @@ struct HistoryParameters {
     key: String,
 }
 
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct KeyParameter {
+    /// The key, if the path has `-` in its place. Browsers and proxies change a path with `//`, `.` or `..`.
+    #[param(min_length = 1)]
+    #[serde(default, deserialize_with = "not_empty")]
+    full_key: Option<String>,
+}
+
 /// Shared values, sorted by key.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "`list_values` writes this document in pieces")]
@@ -84,6 +94,10 @@ struct WriteParameters {
     #[param(format = "uint64")]
     #[serde(default, deserialize_with = "not_empty")]
     flags: Option<u64>,
+    // `KeyParameter` describes it.
+    #[param(ignore)]
+    #[serde(default, deserialize_with = "not_empty")]
+    full_key: Option<String>,
     // Consul's clients send these. They get a better error than unknown parameters.
     #[param(ignore)]
     cas: Option<String>,
@@ -143,14 +157,19 @@ fn next_piece(values: &mut impl Iterator<Item = (usize, SharedValue)>) -> Vec<u8
 ///
 /// The status is 404 if the key does not exist, and 503 until the agent has caught up with its cluster.
 #[utoipa::path(get, path = "/v1/kv/{key}",
-    params(("key" = String, Path, description = "The key. It may contain slashes.")),
+    params(("key" = String, Path, description = "The key. It may contain slashes."), KeyParameter),
     responses((status = 200, description = "The bytes of the value.", body = ValueBytes,
         content_type = "application/octet-stream",
         headers(("x-serf-flags" = String, description = "The number that the writer has stored with the value."),
             ("x-serf-time" = String, description = "The date of the write by RFC 3339, in UTC."),
             ("x-serf-writer" = String,
                 description = "The percent-encoded name of the member that has written the value. Absent if it is unknown.")))))]
-async fn get_value(cx: Context, Path(key): Path<String>, _: Query<NoParameters>) -> ApiResult {
+async fn get_value(
+    cx: Context,
+    Path(key): Path<String>,
+    Query(parameters): Query<KeyParameter>,
+) -> ApiResult {
+    let key = requested_key(key, parameters.full_key.as_deref())?;
     cx.access().require(Need::Name(Right::ReadValue, &key)).map_err(forbidden)?;
 
     let Some(value) = cx.core().value(&key).await.map_err(value_error)? else {
@@ -162,6 +181,14 @@ async fn get_value(cx: Context, Path(key): Path<String>, _: Query<NoParameters>)
     let details = [("x-serf-flags", value.flags.to_string()), ("x-serf-time", rfc3339(value.time))];
     let writer = value.writer.map(|writer| [("x-serf-writer", percent_encoded(&writer))]);
     Ok((content_type, details, writer, Bytes::from_owner(value.bytes)).into_response())
+}
+
+fn requested_key(in_path: String, full_key: Option<&str>) -> ApiResult<String> {
+    match full_key {
+        None => Ok(in_path),
+        Some(key) if in_path == "-" => Ok(key.to_owned()),
+        Some(_) => Err(bad_request("the path and 'full_key' both have a key; use the path /v1/kv/-")),
+    }
 }
 
 /// A name can have any bytes, and a header only visible ASCII.
@@ -201,7 +228,7 @@ async fn value_history(cx: Context, Query(parameters): Query<HistoryParameters>)
 /// cluster is full, and 503 if fewer members than `copies` are alive. It is 504 if too few members have confirmed their
 /// copies in time; the write is then in effect.
 #[utoipa::path(put, path = "/v1/kv/{key}",
-    params(("key" = String, Path, description = "The key. It may contain slashes."), WriteParameters),
+    params(("key" = String, Path, description = "The key. It may contain slashes."), KeyParameter, WriteParameters),
     request_body(content = Option<ValueBytes>, content_type = "application/octet-stream"),
     responses((status = 200, description = "The agent has the value.", body = WrittenValue)))]
 async fn put_value(
@@ -211,6 +238,7 @@ async fn put_value(
     headers: HeaderMap,
     body: Bytes,
 ) -> ApiResult {
+    let key = requested_key(key, parameters.full_key.as_deref())?;
     let mut value = Value::new(key, body).map_err(ValueError::State).map_err(value_error)?;
     value.flags = parameters.flags.unwrap_or_default();
     write(&cx, Change::Put(value), &parameters, &headers).await
@@ -220,7 +248,7 @@ async fn put_value(
 ///
 /// A key that does not exist is not an error.
 #[utoipa::path(delete, path = "/v1/kv/{key}",
-    params(("key" = String, Path, description = "The key. It may contain slashes."),
+    params(("key" = String, Path, description = "The key. It may contain slashes."), KeyParameter,
         ("copies" = Option<usize>, Query, minimum = 1,
             description = "Respond when this many members have the deletion, the agent included. Default: 1.")),
     responses((status = 200, description = "The key is deleted.", body = WrittenValue)))]
@@ -233,6 +261,8 @@ async fn delete_value(
     if parameters.flags.is_some() {
         return Err(bad_request("a deleted key has no 'flags'"));
     }
+
+    let key = requested_key(key, parameters.full_key.as_deref())?;
     write(&cx, Change::Delete(key), &parameters, &headers).await
 }
 

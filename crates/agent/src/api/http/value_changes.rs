@@ -1,0 +1,127 @@
+//! `/v1/kv-changes`: the stream of shared values. It has no task and no queue: it reads when its client can take more.
+
+use axum::response::sse;
+use axum_extra::extract::Query;
+use futures_util::{Stream, StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serfdom::{StateError, ValueChange, ValueWatch};
+use serfdom_client::remote::values::{ValueDocument, check_key};
+use tokio::task::coop::consume_budget;
+use utoipa::{IntoParams, ToSchema};
+
+use super::connection::Context;
+use super::error::{ApiResult, bad_request, forbidden, try_later, unavailable};
+use super::events::{event_stream, probed, server_sent};
+use super::parameters::not_empty;
+use crate::api::connection_limit::Resource;
+use crate::core::values::history::with_origin;
+use crate::model::tokens::{Need, Right};
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub(super) struct KeyFilter {
+    /// The text that the keys begin with. Default: all keys.
+    prefix: String,
+    /// One key, which need not exist yet. It cannot be combined with `prefix`.
+    #[serde(deserialize_with = "not_empty")]
+    #[param(min_length = 1)]
+    key: Option<String>,
+}
+
+/// One event of the stream of values.
+#[derive(Serialize, ToSchema)]
+struct ValueEvent {
+    /// `put`, `delete` or `synced`.
+    event: &'static str,
+    /// The key with its value. For `delete` it has only the key, and for `synced` it is absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<ValueDocument>)]
+    entry: Option<serde_json::Value>,
+}
+
+/// Stream the changes of shared values
+///
+/// Sends server-sent events until the client disconnects or the agent exits: `put` for each current value, then
+/// `synced`, then `put` and `delete`. A slow client skips versions of a key, but always receives the latest one.
+/// Until the agent has caught up with its cluster, the stream has only comments.
+#[utoipa::path(get, path = "/v1/kv-changes", params(KeyFilter), responses((status = 200,
+    description = "An endless stream of changes.", body = ValueEvent, content_type = "text/event-stream")))]
+pub(super) async fn stream_value_changes(cx: Context, Query(filter): Query<KeyFilter>) -> ApiResult {
+    let KeyFilter { prefix, key } = filter;
+    let need = match &key {
+        Some(_) if !prefix.is_empty() => return Err(bad_request("give 'key' or 'prefix', not both")),
+        Some(key) => {
+            check_key(key).map_err(bad_request)?;
+            Need::Name(Right::ReadValue, key)
+        }
+        None => Need::Prefix(Right::ReadValue, &prefix),
+    };
+    cx.access().require(need).map_err(forbidden)?;
+
+    // An agent that has only not caught up responds with 200: an `EventSource` gives up at another status.
+    let values = cx.core().settled_values().await;
+    if let Err(error @ StateError::Unmarked) = values.get(&prefix) {
+        return Err(unavailable(error));
+    }
+
+    let active = cx.slot.hold(Resource::EventStream).map_err(try_later)?;
+    let watch = values.watch(key.clone().unwrap_or(prefix));
+    let follower = Follower { watch, key, unsent: Vec::new().into_iter(), phase: Phase::Opened };
+    Ok(event_stream(probed(follower.events(), cx.socket.clone()), active))
+}
+
+/// The position of one stream.
+struct Follower {
+    watch: ValueWatch,
+    /// The only key to send. Its watch also returns the longer keys, which the client may have no right to read.
+    key: Option<String>,
+    unsent: std::vec::IntoIter<ValueChange>,
+    phase: Phase,
+}
+
+#[derive(PartialEq)]
+enum Phase {
+    Opened,
+    Listing,
+    Synced,
+}
+
+impl Follower {
+    fn events(self) -> impl Stream<Item = sse::Event> {
+        let events = stream::unfold(self, async |mut follower| Some((follower.next().await?, follower)));
+        events.map(|event| server_sent(event.event, &event))
+    }
+
+    /// `None` when the node has shut down.
+    async fn next(&mut self) -> Option<ValueEvent> {
+        // The node runs between the parts of a long list.
+        consume_budget().await;
+
+        loop {
+            let is_wanted = |change: &ValueChange| self.key.as_ref().is_none_or(|key| *key == change.key);
+            if let Some(change) = self.unsent.find(is_wanted) {
+                return Some(ValueEvent::of(change));
+            }
+            if self.phase == Phase::Listing {
+                self.phase = Phase::Synced;
+                return Some(ValueEvent { event: "synced", entry: None });
+            }
+
+            self.unsent = self.watch.changed().await.ok()?.into_iter();
+            if self.phase == Phase::Opened {
+                self.phase = Phase::Listing;
+            }
+        }
+    }
+}
+
+impl ValueEvent {
+    fn of(change: ValueChange) -> Self {
+        match change.value {
+            Some(value) => Self { event: "put", entry: Some(json!(with_origin(value))) },
+            None => Self { event: "delete", entry: Some(json!({"key": change.key})) },
+        }
+    }
+}
