@@ -10,49 +10,95 @@ use crate::harness::in_process::InProcess;
 use crate::harness::wait::uninterrupted;
 
 #[test]
-fn invalid_requests_get_a_json_error() {
+fn error_of_a_parameter_has_its_name_and_the_remedy() {
     let (_agent, http) = InProcess::with_http("n", json!({}));
-    for (request, status, error) in [
-        ("GET /v1/membrs", 404, "unknown path \"/v1/membrs\"; see /v1/openapi.json for all paths"),
+    for (request, error) in [
         (
             "GET /v1/members?stauts=x",
-            400,
-            "Failed to deserialize query string: stauts: unknown field `stauts`, expected one of `name`, `status`, `tag`",
+            r#"this route has no parameter "stauts"; it has 'name', 'status', 'tag'"#,
         ),
+        ("GET /v1/kv/a?wait=5s", r#"this route has no parameter "wait"; it has 'full_key'"#),
+        ("GET /v1/kv-changes?x", r#"this route has no parameter "x"; it has 'prefix', 'key'"#),
+        ("POST /v1/events?x", r#"this route has no parameter "x"; remove it"#),
+        ("GET /v1/members?name=a&name=b", "the parameter 'name' is repeated; give it only once"),
+        ("GET /v1/rtt", "the parameter 'node' is missing"),
+        ("GET /v1/kv-history", "the parameter 'key' is missing"),
+        ("GET /v1/services/a?available=1", r#"the parameter 'available' is "1"; give true or false"#),
+        ("GET /v1/services?local=1", r#"the parameter 'local' is "1"; give no value, true or false"#),
+        ("PUT /v1/kv/a?copies=-1", r#"the parameter 'copies' is "-1"; give a whole number without a sign"#),
+        ("PUT /v1/kv/a?copies=", r#"the parameter 'copies' is ""; give a whole number without a sign"#),
         (
-            "GET /v1/members?name=a&name=b",
-            400,
-            "Failed to deserialize query string: name: give this parameter only once",
+            "PUT /v1/kv/a?flags=99999999999999999999",
+            r#"the parameter 'flags' is "99999999999999999999"; give a smaller number"#,
         ),
-        ("GET /v1/rtt", 400, "Failed to deserialize query string: missing field `node`"),
+        ("GET /v1/kv/%ff", "the path is not UTF-8 after percent-decoding; write % as %25"),
+        ("PUT /v1/kv/a?full_key=b", "the path and 'full_key' both have a key; use the path /v1/kv/-"),
+        ("GET /v1/kv-changes?key=a&prefix=a", "give 'key' or 'prefix', not both"),
         (
-            "POST /v1/events?x",
-            400,
-            "Failed to deserialize query string: x: unknown field `x`, there are no fields",
-        ),
-        (
-            "POST /v1/events",
-            400,
-            "Failed to parse the request body as JSON: EOF while parsing a value at line 1 column 0",
+            "GET /v1/events?type=user,kv:flags/",
+            r#"invalid type "kv:flags/": GET /v1/kv-changes?prefix=PREFIX streams the shared values"#,
         ),
     ] {
-        let reply = send(&http, request, &["Content-Type: application/json"], "");
-        assert_eq!((reply.status, reply.error().as_str()), (status, error), "{request}");
+        let reply = send(&http, request, &[], "");
+        assert_eq!((reply.status, reply.error().as_str()), (400, error), "{request}");
     }
-    for (body, key) in [
-        (json!({"name": "x", "filter_node": []}), "unknown field `filter_node`, expected one of `name`, "),
-        (json!({"name": "x", "timeout": "5s"}), "timeout: invalid type: string \"5s\", expected f64"),
-        (
-            json!({"name": "x", "relay_factor": 256}),
-            "relay_factor: invalid value: integer `256`, expected u8",
-        ),
+}
+
+#[test]
+fn error_of_a_body_has_the_key_and_the_expected_form() {
+    let (_agent, http) = InProcess::with_http("n", json!({}));
+    for (body, status, begin) in [
+        ("", 400, "the body is empty; send a JSON object"),
+        (r#"{"name": "x",}"#, 400, "the body is not valid JSON: trailing comma at line 1 column 14"),
+        (r#"{"name": "x"#, 400, "the body is not valid JSON: it ends within a string at line 1"),
+        ("{}", 422, "the JSON key 'name' is missing"),
+        ("5", 422, "the body must be an object, but is 5"),
+        ("[]", 422, "the body must be an object, but is a list"),
+        (r#"{"nodes": []}"#, 422, r#"this route has no JSON key "nodes"; it has 'name', 'payload', "#),
+        (r#"{"timeout": "5s"}"#, 422, r#"'timeout' must be a number, but is "5s""#),
+        (r#"{"relay_factor": 256}"#, 422, "'relay_factor' must be a whole number from 0 to 255, but is 256"),
+        (r#"{"request_ack": 1}"#, 422, "'request_ack' must be true or false, but is 1"),
+        (r#"{"filter_nodes": {}}"#, 422, "'filter_nodes' must be a list, but is an object"),
+        (r#"{"filter_tags": {"a": []}}"#, 422, "'filter_tags.a' must be a text in quotes, but is a list"),
     ] {
-        let reply = post(&http, "/v1/queries", &body);
-        assert!(reply.status == 422 && reply.error().contains(key), "{reply:?}");
+        for (request, status) in [("POST /v1/queries", status), ("POST /v1/query", 400)] {
+            let reply = send(&http, request, &["Content-Type: application/json"], body);
+            assert!(
+                reply.status == status && reply.error().starts_with(begin),
+                "{request} {body}: {reply:?}"
+            );
+        }
     }
+}
+
+#[test]
+fn proxy_without_a_token_only_reads() {
+    let proxy = ["Host: proxy.localhost"];
+    let (agent, consul) = InProcess::with_consul("n", json!({}));
+    let http = agent.http();
+
+    assert!(send(&http, "GET /", &proxy, "").body.contains(r#"data-access="read-only""#));
+    assert_eq!(send(&http, "GET /v1/members", &proxy, "").status, 200);
+    for request in ["PUT /v1/kv/a", "PUT http://127.0.0.1/v1/kv/a", "DELETE /v1/kv/a", "POST /v1/query"] {
+        let reply = send(&http, request, &proxy, "");
+        assert!(reply.status == 403 && reply.error().contains("read-only"), "{reply:?}");
+    }
+    assert_eq!(send(&consul, "PUT /v1/kv/a", &proxy, "").status, 403);
+
+    let (_agent, http) = InProcess::with_http("guarded", json!({"rpc_auth": "secret"}));
+    assert_eq!(send(&http, "GET /v1/members", &proxy, "").status, 401);
+}
+
+#[test]
+fn invalid_requests_get_a_json_error() {
+    let (_agent, http) = InProcess::with_http("n", json!({}));
+    let unknown = get(&http, "/v1/membrs");
+    assert_eq!(unknown.status, 404);
+    assert_eq!(unknown.error(), "unknown path \"/v1/membrs\"; see /v1/openapi.json for all paths");
+
     // The message repeats the value with escapes, so it would be longer than the request.
     let long = post(&http, "/v1/queries", &json!({"name": "x", "timeout": "\u{200b}".repeat(20_000)}));
-    assert!(long.error().starts_with("Failed to deserialize the JSON body") && long.error().len() == 4096);
+    assert!(long.error().starts_with("'timeout' must be a number") && long.error().len() == 4096);
     for (url, begin) in [
         ("/v1/members?name=(", "Failed to compile regex: "),
         ("/v1/events?type=member-jion", "invalid type \"member-jion\": expected *, member-join, "),
@@ -178,7 +224,7 @@ fn without_a_token_remote_posts_and_cross_site_requests_are_rejected() {
         let reply = send(&http, "POST /v1/events", &[&header], r#"{"name": "x"}"#);
         assert_eq!(
             (reply.status, reply.error().as_str()),
-            (415, "Expected request with `Content-Type: application/json`")
+            (415, "this route takes JSON; send the header 'Content-Type: application/json'")
         );
     }
     assert_eq!(send(&http, "POST /v1/events", &[json, "Host: [::1]:80"], r#"{"name": "x"}"#).status, 204);

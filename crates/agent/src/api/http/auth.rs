@@ -7,6 +7,9 @@ use axum::http::uri::{Authority, Uri};
 use subtle::ConstantTimeEq;
 
 const USE_TOKEN: &str = "set rpc_auth and send it as a bearer token";
+/// The `Host` with which a proxy marks its requests. No foreign site can have this name. An agent that lacks this rule
+/// rejects the name, while it would ignore a header and allow writes.
+const PROXY_HOST: &str = "proxy.localhost";
 
 /// The access rules of a listener. They are displayed in the words that the web page expects.
 #[derive(derive_more::Display)]
@@ -20,7 +23,7 @@ pub(super) enum Auth {
     /// preflight request, which fails.
     #[display("full")]
     Local,
-    /// On other addresses without a token, every client may read.
+    /// Without a token on other addresses or through a proxy, every client may read.
     #[display("read-only")]
     ReadOnly,
 }
@@ -31,13 +34,15 @@ pub(super) enum AuthError {
     MissingToken,
     #[error("wrong token: send the agent's rpc_auth")]
     WrongToken,
-    #[error("Host header not allowed; use localhost or an IP address, or {USE_TOKEN}")]
+    #[error(
+        "Host header not allowed; on this machine, use localhost or an IP address; behind a proxy, {USE_TOKEN}"
+    )]
     HostNotAllowed,
     #[error("cross-site request not allowed (headers Origin and Sec-Fetch-Site); {USE_TOKEN}")]
     CrossSite,
     #[error(
-        "without a token, a non-loopback listener is read-only; set rpc_auth in the agent's configuration \
-         and send it as a bearer token"
+        "without a token, a non-loopback listener or a proxy is read-only; set rpc_auth in the agent's \
+         configuration and send it as a bearer token"
     )]
     ReadOnly,
 }
@@ -80,6 +85,11 @@ pub(super) fn bearer_token(headers: &HeaderMap) -> Result<&[u8], AuthError> {
     }
 
     Ok(sent.trim_ascii())
+}
+
+/// Whether a proxy has marked the request as that of another host.
+pub(super) fn is_proxied(headers: &HeaderMap) -> bool {
+    single_value(headers, &HOST).is_some_and(|host| host.eq_ignore_ascii_case(PROXY_HOST.as_bytes()))
 }
 
 /// Whether `Host` is an IP address or `localhost`.

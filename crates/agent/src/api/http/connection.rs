@@ -45,7 +45,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// What all connections share.
 pub(super) struct Api {
     pub(super) core: Arc<Core>,
-    pub(super) auth: Auth,
+    auth: Auth,
     router: Router,
     limit: ConnectionLimit,
     pub(super) tls: Tls,
@@ -112,6 +112,7 @@ impl Protocol for Api {
             socket: Socket::new(accepted.stream, tls.is_some()),
             slot,
             wrong_tokens: AtomicU32::new(0),
+            is_proxied: AtomicBool::new(false),
         });
 
         async move {
@@ -136,6 +137,8 @@ pub(in crate::api) struct Client {
     pub(super) socket: Socket,
     pub(super) slot: Arc<Slot>,
     pub(super) wrong_tokens: AtomicU32,
+    /// Whether the current request is [from a proxy](super::auth::is_proxied). Consul's API never sets it.
+    pub(super) is_proxied: AtomicBool,
     /// Of the current request. A connection has one request at a time.
     access: Access,
 }
@@ -160,8 +163,16 @@ impl Client {
         self.address
     }
 
+    /// The rules for the current request. The client of a proxy is no local program.
+    pub(super) fn auth(&self) -> &Auth {
+        match &self.api.auth {
+            Auth::Local if self.is_proxied.load(Relaxed) => &Auth::ReadOnly,
+            auth => auth,
+        }
+    }
+
     pub(in crate::api) fn is_read_only(&self) -> bool {
-        matches!(self.api.auth, Auth::ReadOnly)
+        matches!(self.auth(), Auth::ReadOnly)
     }
 
     /// See [`Slot::begin_wait`].

@@ -27,7 +27,7 @@ const QUERY_SECONDS_MIN: f64 = 1e-9;
 #[utoipa::path(post, path = "/v1/event", request_body = UserEvent,
     responses((status = 204, description = "The agent sends the event to the members.")))]
 pub(super) async fn deprecated_event(cx: Context, none: Query<NoParameters>, request: Request) -> ApiResult {
-    let event = parse(read_body(&cx, request).await?)?;
+    let event = parse(&read_body(&cx, request).await?)?;
     fire_event(cx, none, Json(event)).await
 }
 
@@ -44,7 +44,7 @@ pub(super) async fn deprecated_query(cx: Context, _: Query<NoParameters>, reques
         return Err(bad_request("'timeout' must be more than 0 seconds; omit it for the default"));
     }
 
-    let query = RunningQuery::send(&cx, parse(body)?).await?;
+    let query = RunningQuery::send(&cx, parse(&body)?).await?;
     if !is_stream {
         return Ok(json_line(&query.result(&cx).await?));
     }
@@ -81,7 +81,7 @@ pub(super) fn json_line(document: &impl Serialize) -> Response {
 
 async fn read_body(cx: &Context, mut request: Request) -> ApiResult<Value> {
     // The media type only keeps web pages out, and these do not have the token.
-    if matches!(cx.api.auth, Auth::Token(_)) {
+    if matches!(cx.auth(), Auth::Token(_)) {
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     }
 
@@ -94,6 +94,7 @@ async fn read_body(cx: &Context, mut request: Request) -> ApiResult<Value> {
 }
 
 /// Unlike [`Json`], this rejects a wrong key or type with 400 instead of 422.
-fn parse<T: DeserializeOwned>(body: Value) -> ApiResult<T> {
-    serde_json::from_value(body).map_err(|error| bad_request(format!("invalid body: {error}")))
+fn parse<T: DeserializeOwned>(body: &Value) -> ApiResult<T> {
+    let parsed = Json::from_bytes(body.to_string().as_bytes());
+    parsed.map(|Json(value)| value).map_err(|error| bad_request(error.body_text()))
 }

@@ -9,6 +9,8 @@ use axum::response::{IntoResponse, Response};
 use axum::{Json, body::to_bytes, http::StatusCode};
 use serfdom::{Closed, Error, Failure};
 
+use super::rejection::reworded;
+
 /// Maximum length of an error message, in bytes. Messages repeat parts of the request; longer ones are cut.
 const MESSAGE_MAX: usize = 4 << 10;
 
@@ -52,15 +54,13 @@ pub(super) struct ErrorDocument {
     error: String,
 }
 
-/// Converts the text of an error response to JSON.
-pub(super) async fn error_document(response: Response) -> Response {
+/// Converts the text of an error response to JSON. `query` has the parameters of the request.
+pub(super) async fn error_document(response: Response, query: &str) -> Response {
     let (mut parts, body) = response.into_parts();
     let text = to_bytes(body, usize::MAX).await.unwrap_or_default();
-    let mut error = String::from_utf8_lossy(&text[..text.len().min(MESSAGE_MAX)]).into_owned();
-    // The extractor for parameters ends with these words if a parameter is repeated.
-    if let Some(start) = error.strip_suffix("unsupported value") {
-        error = format!("{start}give this parameter only once");
-    }
+    let text = String::from_utf8_lossy(&text);
+    let mut error = reworded(&text, query).unwrap_or_else(|| text.into_owned());
+    error.truncate(error.floor_char_boundary(MESSAGE_MAX));
 
     let headers = &mut parts.headers;
     headers.remove(CONTENT_TYPE);

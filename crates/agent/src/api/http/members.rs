@@ -224,9 +224,7 @@ pub(super) async fn rtt(cx: Context, Query(pair): Query<Pair>) -> ApiResult {
             let seconds = seconds(&from, &to)?;
             Ok(json_line(&Estimate::Seconds(RoundTripSeconds { from, to, seconds })))
         }
-        Pair { node: None, to: None, .. } => {
-            Err(bad_request("Failed to deserialize query string: missing field `node`"))
-        }
+        Pair { node: None, to: None, .. } => Err(bad_request("the parameter 'node' is missing")),
         _ => Err(bad_request("give 'node' and optionally 'other', or else 'to' and optionally 'from'")),
     }
 }

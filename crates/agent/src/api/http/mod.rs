@@ -16,6 +16,7 @@ mod openapi_tests;
 mod page;
 mod parameters;
 mod queries;
+mod rejection;
 pub(super) mod rights;
 pub(super) mod routes;
 mod service_discovery;

@@ -55,7 +55,7 @@ pub(super) fn routes() -> Router {
 }
 
 async fn index(cx: Context) -> impl IntoResponse {
-    let page = include_str!("page/index.html").replace("{{access}}", &cx.api.auth.to_string());
+    let page = include_str!("page/index.html").replace("{{access}}", &cx.auth().to_string());
     ([(CONTENT_SECURITY_POLICY, POLICY)], Html(page))
 }
 

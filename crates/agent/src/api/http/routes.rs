@@ -18,7 +18,7 @@ use futures_util::StreamExt;
 use serfdom_client::WRONG_TOKENS_MAX;
 use tokio::time::{sleep, timeout};
 
-use super::auth::{AuthError, bearer_token};
+use super::auth::{AuthError, bearer_token, is_proxied};
 use super::connection::{Client, Context};
 use super::error::{ApiError, ApiResult, bad_request, error_document};
 use super::{
@@ -82,6 +82,7 @@ async fn complete(cx: Context, route: Option<MatchedPath>, request: Request, nex
     let start = Instant::now();
     let method = request.method().clone();
     let url = request.uri().to_string();
+    cx.is_proxied.store(is_proxied(request.headers()), Relaxed);
 
     let mut response = if url.len() > URL_MAX {
         url_too_long().into_response()
@@ -95,7 +96,8 @@ async fn complete(cx: Context, route: Option<MatchedPath>, request: Request, nex
 
     let status = response.status().as_u16();
     if status >= 400 {
-        response = error_document(response).await;
+        let query = url.split_once('?').map_or("", |(_, query)| query);
+        response = error_document(response, query).await;
     }
     forbid_caching_and_sniffing(response.headers_mut());
 
@@ -169,7 +171,7 @@ async fn deny(cx: &Client, headers: &HeaderMap, error: AuthError) -> Response {
 
 /// Admits a request, and gives its connection the rights of its token.
 fn authenticate(cx: &Client, request: &Request) -> Result<(), AuthError> {
-    let token = match cx.api.auth.check(request.headers(), request.method().is_safe()) {
+    let token = match cx.auth().check(request.headers(), request.method().is_safe()) {
         Ok(()) => None,
         Err(AuthError::WrongToken) => {
             let secret = bearer_token(request.headers())?;

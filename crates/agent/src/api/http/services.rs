@@ -201,7 +201,7 @@ pub(super) async fn catalog_with_services(client: &Client) -> ApiResult<Arc<Cata
 
 /// Every host can read from a listener that has neither a token nor a loopback address.
 pub(super) fn errors_for(client: &Client) -> Errors {
-    match client.api.auth {
+    match client.auth() {
         Auth::Token(_) | Auth::Local => Errors::Included,
         Auth::ReadOnly => Errors::Omitted,
     }
