@@ -1,19 +1,22 @@
 """The token, the connection to the agent, and the warnings."""
 
+import signal
 import socket
-from types import SimpleNamespace
 
 from harness import until
 
-from .agents import KEY, Agent, Proxy
+from .agents import KEY, Agent
 
 SET_HIDDEN = """
     Object.defineProperty(document, "hidden", { value: arguments[0], configurable: true });
     document.dispatchEvent(new Event("visibilitychange"));"""
+RECORD_TITLES = """
+    window.titles = [];
+    new MutationObserver(() => titles.push(document.title)).observe(document.querySelector("title"), { childList: true });"""
 RECORD_REQUESTS = """
     window.requests = [];
     const original = fetch;
-    window.fetch = (url, options) => (requests.push(url), original(url, options));"""
+    window.fetch = (url, options) => (requests.push(url.pathname.slice(1)), original(url, options));"""
 
 
 def public_listener_is_read_only(page):
@@ -72,13 +75,48 @@ def page_reconnects_after_restart(page):
     page.check_console("net::ERR_")
 
 
-def page_works_below_a_path_prefix(page):
-    agent = Agent("lb-1", services=[{"name": "web", "port": 80}])
+def page_is_stale_while_its_agent_hangs(page):
+    agent = Agent("solo-1")
+    page.open(agent)
+    # The state lasts only until the request times out.
+    page.script(RECORD_TITLES)
+    agent.process.send_signal(signal.SIGSTOP)
+    page.shows("#stale", "The data is stale: the last update was at")
+    assert page.script("return titles.some(title => title.startsWith('Stale'))")
+    assert page.count("main[data-stale]") and page.texts("#connection") != ["Live"]
+
+    agent.process.send_signal(signal.SIGCONT)
+    page.shows("#connection", "Live")
+    assert not page.count("#stale, main[data-stale]")
+
+
+def four_visible_windows_stay_current(page):
+    agent = Agent("lb-1")
+    first = page.driver.current_window_handle
+    windows = []
+    for _ in range(4):
+        page.driver.switch_to.new_window("window")
+        windows.append(page.driver.current_window_handle)
+        page.open(agent)
+        page.script(RECORD_TITLES)
+
+    agent.request("PUT v1/local/services/web", {"name": "web", "port": 80})
     agent.put("flag", b"on")
-    page.open(SimpleNamespace(url=Proxy.serve(agent=agent, prefix="/tools/serf/") + "/tools/serf/"))
-    page.shows(".service", "web 1 of 1")
-    page.activate("Values")
-    page.shows(".key-list", "flag on")
+    for window in windows:
+        page.driver.switch_to.window(window)
+        page.shows(".service", "web 1 of 1")
+        page.go("values")
+        page.shows(".key-list", "flag on")
+        assert "Disconnected" not in page.script("return titles.join()")
+
+    for window in windows[1:]:
+        page.driver.switch_to.window(window)
+        page.driver.close()
+    page.driver.switch_to.window(windows[0])
+    page.go("activity")
+    until("events in the last window", lambda: agent.fire("back") or "Event back" in str(page.texts(".timeline li")))
+    page.driver.close()
+    page.driver.switch_to.window(first)
 
 
 def idle_page_reads_no_members_and_hidden_tab_does_not_poll(page):
@@ -147,6 +185,7 @@ def agent_without_its_cluster_does_not_look_like_an_empty_one(page):
 
 
 TESTS = [public_listener_is_read_only, token_is_required_and_not_stored, page_reconnects_after_restart,
-         page_works_below_a_path_prefix, idle_page_reads_no_members_and_hidden_tab_does_not_poll,
+         page_is_stale_while_its_agent_hangs, four_visible_windows_stay_current,
+         idle_page_reads_no_members_and_hidden_tab_does_not_poll,
          many_tabs_leave_connections_free, warning_shows_that_plain_messages_are_possible,
          agent_without_its_cluster_does_not_look_like_an_empty_one]

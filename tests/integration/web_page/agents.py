@@ -1,7 +1,6 @@
 """Real agents, and the servers around them."""
 
 import base64
-import http.client
 import json
 import os
 import random
@@ -22,6 +21,12 @@ KEY = "pQGwGlFAbqpQrsPNnTbVz5FNR0cjxOIBH3V9VFOySEg="
 # It is closed after each test.
 CLEANUP = ExitStack()
 ADDRESSES = (f"{NETWORK}.{number}" for number in range(1, 255))
+
+
+def example(page, language):
+    """The first code block in this language on a page of the manual."""
+    text = (Path(__file__).parents[3] / "docs" / page).read_text()
+    return text.split(f"```{language}\n")[1].split("```")[0]
 
 
 class Agent:
@@ -112,26 +117,3 @@ class Health(Handler):
     def do_GET(self):
         self.send_response(503 if self.path in self.broken else 200)
         self.end_headers()
-
-
-class Proxy(Handler):
-    """Serves `agent` below `prefix`, and nothing else."""
-
-    def do_GET(self):
-        if not self.path.startswith(self.prefix):
-            return self.send_error(404)
-
-        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        with suppress(OSError, http.client.HTTPException):
-            upstream = http.client.HTTPConnection(self.agent.ip, 7374)
-            upstream.request(self.command, "/" + self.path.removeprefix(self.prefix), body, dict(self.headers))
-            response = upstream.getresponse()
-            self.send_response_only(response.status)
-            for name, value in response.getheaders():
-                if name.lower() != "transfer-encoding":
-                    self.send_header(name, value)
-            self.end_headers()
-            while piece := response.read1():
-                self.wfile.write(piece)
-
-    do_POST = do_PUT = do_DELETE = do_GET

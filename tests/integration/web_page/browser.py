@@ -9,6 +9,8 @@ from selenium.webdriver import ActionChains, Keys
 from selenium.webdriver.chrome.service import Service
 
 TAB_STOPS_MAX = 80
+# The browser treats this name as another machine, but finds it on loopback.
+PROXY_HOST = "ops.test"
 
 
 class Page:
@@ -19,6 +21,7 @@ class Page:
         options.binary_location = shutil.which("chromium")
         for flag in ["headless", "no-sandbox", "no-proxy-server", "disable-gpu", "disable-dev-shm-usage", "disable-lcd-text"]:
             options.add_argument(f"--{flag}")
+        options.add_argument(f"--host-resolver-rules=MAP {PROXY_HOST} 127.0.0.1")
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         self.driver = webdriver.Chrome(service=Service(shutil.which("chromedriver")), options=options)
         self.script = self.driver.execute_script

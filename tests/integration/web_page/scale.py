@@ -91,7 +91,7 @@ def long_lists_are_bounded(page):
         const members = Array.from({ length: 10000 }, (_, n) =>
             ({ name: `node-${n}`, addr: "10.0.0.1:7946", tags: { n: `${n}` }, status: n < 9999 ? "alive" : "failed" }));
         const original = fetch;
-        window.fetch = (url, options) => url === "v1/members" ? Response.json({ members }) : original(url, options);""")
+        window.fetch = (url, options) => url.pathname === "/v1/members" ? Response.json({ members }) : original(url, options);""")
     agent.request("PUT v1/local/drain")
 
     page.shows(".more", "First 200 of 10,000")

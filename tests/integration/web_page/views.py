@@ -38,7 +38,7 @@ def services_show_the_reason_for_each_missing_instance(page):
     page.activate("web")
     page.shows(".heading", "web Service · port 80 v1 v2 v3 v4 1 of 4 instances available")
     page.lists("web-3", "web-1", "web-2", "web-4")
-    page.shows("tbody tr", f"web-4 healthy {members[3].ip}:80 http v4 team=shop")
+    page.shows("tbody tr", f"web-4 healthy {members[3].ip}:80 1 · 100 % http v4 team=shop")
     page.activate("v1")
     page.lists("web-1")
 
@@ -140,7 +140,7 @@ def unknown_kind_of_change_appears_with_its_word(page):
     page.script("""
         const entries = [{ time: new Date().toISOString(), node: "lb-1", change: "constructor", reason: "by a later version" }];
         const original = fetch;
-        window.fetch = (url, options) => url === "v1/history" ? Response.json({ entries }) : original(url, options);""")
+        window.fetch = (url, options) => url.pathname === "/v1/history" ? Response.json({ entries }) : original(url, options);""")
     agent.request("PUT v1/local/drain")
     page.shows(".timeline li", "lb-1 constructor by a later version")
 
@@ -187,7 +187,7 @@ def entries_from_before_a_restart_keep_their_times(page):
         const entry = (hours, node, change, reason = "") => ({ time: new Date(Date.now() - hours * 3.6e6), node, change, reason });
         const entries = [entry(5.5, "lb-1", "drained", "disk swap"), entry(4, "web-1", "excluded"), entry(0, "lb-1", "restarted")];
         const original = fetch;
-        window.fetch = (url, options) => url === "v1/history" ? Response.json({ entries }) : original(url, options);""")
+        window.fetch = (url, options) => url.pathname === "/v1/history" ? Response.json({ entries }) : original(url, options);""")
     agent.request("PUT v1/local/drain")
     page.shows(".timeline li", "web-1 excluded by a key rotation")
     page.shows(".timeline li", "lb-1 restarted")
@@ -207,9 +207,9 @@ def map_groups_by_site_and_a_lost_site_has_one_notice(page):
         const entries = [{ time: new Date(), node: "lb-1", change: "site-lost", site: "fra", members: 2, reason: "" }];
         const original = fetch;
         window.fetch = async (url, options) => {
-            if (url === "v1/history") return Response.json({ entries });
+            if (url.pathname === "/v1/history") return Response.json({ entries });
             const response = await original(url, options);
-            return url === "v1/summary" ? Response.json({ ...await response.json(), lost_sites: ["fra"] }) : response;
+            return url.pathname === "/v1/summary" ? Response.json({ ...await response.json(), lost_sites: ["fra"] }) : response;
         };""")
     local.request("PUT v1/local/drain")
     page.shows("#lost-site-fra", "The site fra does not answer.")
@@ -220,7 +220,41 @@ def map_groups_by_site_and_a_lost_site_has_one_notice(page):
     page.lists("web-1", "web-2")
 
 
-TESTS = [services_show_the_reason_for_each_missing_instance, list_follows_the_members_and_search_is_in_the_url,
+def service_shows_weights_and_their_shares(page):
+    weights = {"blue": 9, "green": 1}
+    agent = Agent("web-1", services=[{"name": "web", "id": name, "port": 80, "weight": weight} for name, weight in weights.items()])
+    page.open(agent, "services/web")
+    page.lists("9 · 90 %", "1 · 10 %", selector=".weight")
+
+
+def state_from_before_the_start_has_no_exact_time(page):
+    member = Agent("web-1", services=[{"name": "web", "port": 80, "checks": [{"ttl": "1h"}]}])
+    member.request("PUT v1/local/services/web/fail?note=down")
+    page.open(Agent("lb-1", member))
+    page.shows(".problems li", "Check ttl not passing", "or earlier")
+
+    def has_exact_time():
+        member.request("PUT v1/local/services/web/pass")
+        page.shows("h1", "healthy")
+        member.request("PUT v1/local/services/web/fail?note=again")
+        page.shows(".problems li", "again", "since ")
+        return " · " in str(page.texts(".problems .since"))
+    until("the time of a later failure", has_exact_time)
+
+
+def slash_moves_to_the_search(page):
+    page.open(Agent("lb-1"), "values")
+    page.shows(".empty", "No shared values yet")
+    page.press("/", "a/b")
+    assert (page.focused(), page.fragment()) == ("Search values", "#/values?q=a%2Fb")
+
+    page.go("members/lb-1")
+    page.press("/", "lb")
+    until("the search for members", page.fragment, "#/members?q=lb")
+
+
+TESTS = [service_shows_weights_and_their_shares, state_from_before_the_start_has_no_exact_time, slash_moves_to_the_search,
+         services_show_the_reason_for_each_missing_instance, list_follows_the_members_and_search_is_in_the_url,
          list_follows_reachability_without_an_event, unknown_kind_of_change_appears_with_its_word,
          changes_that_follow_others_closely_are_not_misreported, reason_of_a_drain_is_shown, version_of_a_member_is_shown,
          entries_from_before_a_restart_keep_their_times, map_groups_by_site_and_a_lost_site_has_one_notice]

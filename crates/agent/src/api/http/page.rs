@@ -37,6 +37,7 @@ const FILES: &[(&str, &str)] = embed![
     "store.js",
     "text.js",
     "timeline.js",
+    "windows.js",
     "styles/base.css",
     "styles/states.css",
     "styles/views.css",

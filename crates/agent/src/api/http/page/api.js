@@ -42,10 +42,13 @@ export async function request(path, { method = "GET", body, stream, signal } = {
   if (method === "POST") headers.set("Content-Type", "application/json");
 
   signal ??= AbortSignal.timeout(REQUEST_TIMEOUT_MS);
-  const response = await fetch(path, { method, headers, body, signal, cache: "no-store" });
+  // The URL of the page can have a user and a password, which `fetch` rejects.
+  const url = new URL(path, location.origin + location.pathname);
+  const response = await fetch(url, { method, headers, body, signal, cache: "no-store" });
   if (response.ok) return response;
 
-  const { error = `HTTP status ${response.status}` } = await response.json().catch(() => ({}));
+  // Each error of the agent is JSON.
+  const { error = `the proxy responds with the status ${response.status}` } = await response.json().catch(() => ({}));
   throw new PageError(error, response.status);
 }
 

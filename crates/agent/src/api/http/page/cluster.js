@@ -9,6 +9,9 @@ import { compare, groupBy, pairs } from "./text.js";
  */
 export const STATES = ["failed", "unreachable", "failing", "drained", "leaving", "healthy", "left"];
 
+// The checks and drains of a member arrive within this time after the agent has gained sight of it.
+const FIRST_SIGHT_MS = 5000;
+
 /** @param {{state: State}} a @param {{state: State}} b */
 const byState = (a, b) => STATES.indexOf(a.state) - STATES.indexOf(b.state);
 
@@ -35,13 +38,14 @@ function combine() {
   const instances = [...store.instances?.values() ?? []].map((instance) => {
     const member = listed.get(instance.node);
     const isDrained = hasOwnDrain(instance, member, onsets);
-    return { ...instance, isDrained, ...judge(instanceProblems(instance, member, onsets)) };
+    return { ...instance, isDrained, ...judge(instanceProblems(instance, member, onsets), instance.node, onsets) };
   });
   const byNode = groupBy(instances, (instance) => instance.node);
 
   const members = (store.members ?? []).map((member) => {
     const own = byNode.get(member.name) ?? [];
-    return { ...member, instances: own, ...judge(memberProblems(member, own, onsets)) };
+    const judged = judge(memberProblems(member, own, onsets), member.name, onsets);
+    return { ...member, instances: own, mayBeOlder: onsets.isAtStart(member.since), ...judged };
   });
   members.sort((a, b) => byState(a, b) || compare(a.name, b.name));
 
@@ -70,11 +74,16 @@ function summarize(name, instances) {
   return { name, instances, available, state: worst === "drained" || worst === "leaving" ? "drained" : "failing" };
 }
 
-/** @param {Problem[]} problems @returns {Judged} */
-function judge(problems) {
+/** @param {Problem[]} problems @param {string} node @param {Onsets} onsets @returns {Judged} */
+function judge(problems, node, onsets) {
+  for (const problem of problems) problem.mayBeOlder = onsets.isFirstSight(node, problem.since);
+
   problems.sort(byState);
   return { problems, state: problems[0]?.state ?? "healthy" };
 }
+
+/** @param {number} time @param {number[]} sightings */
+const isNear = (time, sightings) => sightings.some((sighting) => Math.abs(time - sighting) < FIRST_SIGHT_MS);
 
 /** The entries with which the failing checks and the drains began. They can be older than the agent's start. */
 class Onsets {
@@ -82,6 +91,10 @@ class Onsets {
   #entries = new Map();
   /** @type {Map<string, Set<string>>} The IDs of the drained services, by node. */
   #drainedServices = new Map();
+  /** @type {Map<string, number[]>} When the agent gained sight of a member or of one of its services, by node. */
+  #sightings = new Map();
+  /** @type {number[]} */
+  #starts = [];
 
   /** @param {HistoryEntry[]} history */
   constructor(history) {
@@ -91,7 +104,28 @@ class Onsets {
       if (/(^|-)(failing|drained)$/.test(change)) this.#entries.set(key, entry);
       if (/(^|-)(passing|undrained)$/.test(change)) this.#entries.delete(key);
       this.#followServiceDrains(entry);
+      this.#followSightings(entry);
     }
+  }
+
+  /** @param {HistoryEntry} entry */
+  #followSightings({ node, change, time }) {
+    if (node === store.summary?.node) {
+      if (change === "joined" || change === "restarted") this.#starts.push(Date.parse(time));
+    } else if (change === "joined" || change === "reachable" || change === "service-registered") {
+      if (!this.#sightings.has(node)) this.#sightings.set(node, []);
+      this.#sightings.get(node)?.push(Date.parse(time));
+    }
+  }
+
+  /** Whether a state with this time may have begun while the agent could not see it. @param {string} node */
+  isFirstSight(node, since = "") {
+    return this.isAtStart(since) || isNear(Date.parse(since), this.#sightings.get(node) ?? []);
+  }
+
+  /** @param {string} since */
+  isAtStart(since) {
+    return isNear(Date.parse(since), this.#starts);
   }
 
   /** A drain also ends with its service or its member, without an entry of its own. @param {HistoryEntry} entry */
@@ -183,7 +217,10 @@ function instanceProblems(instance, member, onsets) {
   if (status === "drained" && member?.tags.drained === "true") {
     problems.push(drain({ text: "Member drained" }, onsets.of(node)));
   }
-  if (hasOwnDrain(instance, member, onsets)) {
+  if (instance.weight === 0) {
+    const texts = { text: "Weight 0", textOnMember: `Service ${id} has the weight 0` };
+    problems.push({ state: "drained", ...texts, since: onsets.of(node, id)?.time });
+  } else if (hasOwnDrain(instance, member, onsets)) {
     const texts = { text: "Service drained", textOnMember: `Service ${id} drained` };
     problems.push(drain(texts, onsets.of(node, id)));
   }

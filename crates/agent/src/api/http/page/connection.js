@@ -1,15 +1,20 @@
 // Keeps the store current. It polls the small summary, and reads a list only when that list has changed.
 //
-// A browser opens at most six connections to a host, for all its tabs. A visible tab holds two streams. A hidden tab
-// keeps only the events, until another tab is shown.
+// A visible window holds two streams, and a hidden tab only that of the events. A window that may hold none has no
+// events, and opens the stream of services now and then, until it has the list.
 
 import { get, PageError, readStream, reasonOf, request, REQUEST_TIMEOUT_MS, setToken, statusOf } from "./api.js";
 import { currentRoute } from "./router.js";
 import { changed, store } from "./store.js";
 import { addGap, receiveEvent } from "./timeline.js";
+import { mayStream, onOtherWindow } from "./windows.js";
 
 const POLL_MS = 500;
 const RECONNECT_MS = 2000;
+// The data counts as stale when a poll has taken this long.
+const STALE_MS = 2000;
+// The pause between two lists of services without a stream. Each instance adds a millisecond.
+const SERVICES_MS = 1000;
 // Coordinates have no revision, and neither have the stalls in the history.
 const COORDINATES_MS = 5000;
 const HISTORY_MS = 30_000;
@@ -17,8 +22,6 @@ const HISTORY_MS = 30_000;
 const HISTORY_LAG_MS = 2000;
 // The pause after a large list grows with its length, to limit the load on the agent.
 const CHARACTERS_PER_MS = 600;
-
-const otherTabs = new BroadcastChannel("serfdom");
 
 /** @param {number} ms */
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -31,13 +34,15 @@ class Session {
   /** @type {Map<string, {revision: string, restsUntil: number}>} By path. */
   #lists = new Map();
   #lastChange = { revision: "", time: 0 };
+  #services = { isSynced: false, restsUntil: 0 };
   /** Ends the pause between two polls. */
   wake = () => {};
 
   /** Throws the error that ends the session. */
   async run() {
     for (;;) {
-      await this.#poll();
+      const timer = setTimeout(markStale, STALE_MS);
+      await this.#poll().finally(() => clearTimeout(timer));
       this.#ended.signal.throwIfAborted();
       store.updatedAt = Date.now();
       if (store.connection !== "live") changed();
@@ -62,9 +67,15 @@ class Session {
   /** @param {string} path */
   close(path) {
     this.#streams.get(path)?.abort();
-    if (this.#streams.delete(path) && path === "v1/events" && store.connection === "live" && !store.eventsError) {
-      addGap();
-    }
+    const wasConnected = store.connection === "live" || store.connection === "stale";
+    if (this.#streams.delete(path) && path === "v1/events" && wasConnected && !store.eventsError) addGap();
+  }
+
+  /** Closes the streams if other windows need the connections. */
+  yieldStreams() {
+    if (mayStream()) return;
+    this.close("v1/events");
+    if (this.#services.isSynced) this.close("v1/service-changes");
   }
 
   async #poll() {
@@ -88,7 +99,7 @@ class Session {
 
     await Promise.all([
       this.#load("v1/members", summary.members_revision, (list) => store.members = list.members),
-      this.#open("v1/events", receiveEvent),
+      mayStream() && this.#open("v1/events", receiveEvent),
       !summary.awaits && this.#openServices(),
     ]);
   }
@@ -135,9 +146,13 @@ class Session {
   }
 
   #openServices() {
+    const isResting = !mayStream() && performance.now() < this.#services.restsUntil;
+    if (isResting || this.#streams.has("v1/service-changes")) return;
+
     /** @type {Map<string, ListedInstance>} */
     const instances = new Map();
-    let isSynced = false;
+    const state = { isSynced: false, restsUntil: 0 };
+    this.#services = state;
 
     /** @param {string} kind @param {{instance?: ListedInstance}} change */
     const receive = (kind, { instance }) => {
@@ -147,11 +162,14 @@ class Session {
         else instances.set(key, instance);
       }
 
-      isSynced ||= kind === "synced";
-      if (!isSynced) return;
+      state.isSynced ||= kind === "synced";
+      if (!state.isSynced) return;
       store.instances = instances;
       store.instancesRevision++;
       changed();
+
+      state.restsUntil = performance.now() + SERVICES_MS + instances.size;
+      this.yieldStreams();
     };
 
     return this.#open("v1/service-changes", receive);
@@ -183,6 +201,11 @@ class Session {
   }
 }
 
+function markStale() {
+  if (store.connection === "live") store.connection = "stale";
+  changed();
+}
+
 /** @param {Lists} list */
 function setCoordinates({ coordinates }) {
   store.coordinates = new Map(coordinates.map((coordinate) => [coordinate.node, coordinate]));
@@ -206,7 +229,6 @@ export async function follow() {
   store.eventsError = "";
   for (;;) {
     await untilVisible();
-    otherTabs.postMessage("shown");
     session = new Session();
     const error = await session.run().catch((error) => error);
     session.end(error);
@@ -221,6 +243,5 @@ export async function follow() {
 
 document.addEventListener("visibilitychange", () => {
   if (document.hidden) session?.close("v1/service-changes");
-  else otherTabs.postMessage("shown");
 });
-otherTabs.addEventListener("message", () => document.hidden && session?.close("v1/events"));
+onOtherWindow(() => session?.yieldStreams());

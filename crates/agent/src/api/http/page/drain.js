@@ -33,11 +33,12 @@ export function memberDrainButton({ name, status, tags }) {
 export const DRAIN_COLUMN = access === "read-only" ? [] : ["Drain"];
 
 /** @param {Instance} instance @returns {Content[]} */
-export function instanceDrainCell({ node, id, status, isDrained }) {
+export function instanceDrainCell({ node, id, status, weight, isDrained }) {
   if (access === "read-only") return [];
 
   const isAlive = status !== "failed" && status !== "leaving";
-  return [isAlive && drainButton({ node, serviceId: id, isDrained })];
+  // The status of an instance with the weight 0 does not show whether it also has a drain.
+  return [isAlive && weight > 0 && drainButton({ node, serviceId: id, isDrained })];
 }
 
 /** One element has both labels in turn, so that it keeps the focus. @param {DrainTarget} target */

@@ -20,9 +20,22 @@ export const TITLES = new Map([
 const CONNECTIONS = {
   connecting: badge("left", "Connecting"),
   live: badge("healthy", "Live"),
+  stale: badge("unreachable", "Stale"),
   lost: badge("failed", "Disconnected"),
   login: badge("left", "Not connected"),
 };
+
+const TEMPLATE_STEPS = new Map([
+  ["join", "The agent has found no other member yet."],
+  ["needs", "Too few members or instances are available."],
+  ["render", "It cannot be rendered."],
+  ["write", "The file cannot be written."],
+  ["check", "Its check rejects the new file."],
+  ["then", "The file is new, but its command fails."],
+]);
+
+// Only a listener on loopback has full access, so the page has come from another host through a proxy.
+const IS_EXPOSED = access === "full" && !/^(localhost|127(\.\d+){3}|0\.0\.0\.0|\[::1\])$/.test(location.hostname);
 
 /** @param {Route} route */
 export function header({ view }) {
@@ -57,10 +70,14 @@ function banner(id, state, title, ...text) {
 }
 
 export function alert() {
-  const age = store.updatedAt ? `The data is stale: the last update was at ${clock(store.updatedAt)}. ` : "";
-  const lost = store.connection === "lost" &&
-    banner("stale", "failed", `Disconnected: ${store.error}.`, age, "Reconnecting…");
-  return h("div.alert", { role: "alert" }, lost);
+  return h("div.alert", { role: "alert" }, staleBanner());
+}
+
+function staleBanner() {
+  const { connection, error, updatedAt } = store;
+  const age = updatedAt ? `The data is stale: the last update was at ${clock(updatedAt)}. ` : "";
+  if (connection === "lost") return banner("stale", "failed", `Disconnected: ${error}.`, age, "Reconnecting…");
+  return connection === "stale" && banner("stale", "unreachable", "The agent's response is late.", age);
 }
 
 /** @param {string} site */
@@ -72,9 +89,26 @@ function lostSite(site) {
   ]);
 }
 
+/** @param {{file: string, step: string}} template */
+function failingTemplate({ file, step }) {
+  return banner(`template-${file}`, "failing", `The template for ${printable(file)} fails.`, [
+    TEMPLATE_STEPS.get(step),
+    " Run ",
+    code("serf doctor"),
+    " on the agent's machine for the error and its remedy.",
+  ]);
+}
+
 export function warnings() {
-  const { encryption, awaits, cut_off, lost_sites = [] } = store.summary ?? {};
+  const { encryption, awaits, cut_off, lost_sites = [], failing_templates = [] } = store.summary ?? {};
   return h("div.warnings", { role: "status" }, [
+    IS_EXPOSED && banner("exposed", "failed", "This agent accepts writes from the proxy without a token.", [
+      "Let the proxy send ",
+      code("Host: proxy.localhost"),
+      " to make it read-only, or set ",
+      code("rpc_auth"),
+      ".",
+    ]),
     awaits === "members" && banner("incomplete", "unreachable", "This agent does not know its cluster yet.", [
       "Members and services may be missing. If this lasts, run ",
       code("serf doctor"),
@@ -84,6 +118,7 @@ export function warnings() {
       "It reaches no peer, so the members that it lists as failed are probably running. Open the page of another agent.",
     ]),
     lost_sites.map(lostSite),
+    failing_templates.map(failingTemplate),
     encryption === "off" && banner("encryption", "failing", "This cluster is not encrypted.", [
       "Any host that reaches a member can join it. Create a key with ",
       code("serf keygen"),

@@ -9,7 +9,7 @@ import { follow, refresh } from "./connection.js";
 import { h, render } from "./dom.js";
 import { alert, header, TITLES, warnings } from "./frame.js";
 import { empty } from "./parts.js";
-import { currentRoute } from "./router.js";
+import { currentRoute, href } from "./router.js";
 import { changed, onChange, redraw, store } from "./store.js";
 import { printable } from "./text.js";
 import { activityView } from "./views/activity.js";
@@ -23,6 +23,9 @@ import { valuesView } from "./views/values.js";
 
 // Durations such as "3 min" change without news from the agent.
 const CLOCK_MS = 10_000;
+
+/** The start of the title in each state of the connection that has old data. */
+const STALE_TITLES = new Map([["stale", "Stale · "], ["lost", "Disconnected · "]]);
 
 const page = /** @type {HTMLElement} */ (document.getElementById("page"));
 
@@ -53,7 +56,7 @@ function viewOf(route) {
 /** The title begins with the number of members that have a problem. @param {Route} route */
 function titleOf({ view, subject }) {
   const problems = currentCluster().members.filter(hasProblem).length;
-  const prefix = store.connection === "lost" ? "Disconnected · " : problems ? `(${problems}) ` : "";
+  const prefix = STALE_TITLES.get(store.connection) ?? (problems ? `(${problems}) ` : "");
   return prefix + printable([subject || TITLES.get(view), store.summary?.node, "Serfdom"].filter(Boolean).join(" · "));
 }
 
@@ -64,7 +67,7 @@ function draw() {
 
   const main = h(
     "main",
-    { key: isLogin ? "login" : route.view, "data-stale": store.connection === "lost" },
+    { key: isLogin ? "login" : route.view, "data-stale": STALE_TITLES.has(store.connection) },
     viewOf(route),
   );
   render(page, [header(route), alert(), !isLogin && warnings(), main]);
@@ -82,6 +85,25 @@ function replaceFocus(lost) {
   );
   (twin ?? page.querySelector("h1"))?.focus({ preventScroll: true });
 }
+
+/** A view without a search opens that of the members. */
+function focusSearch() {
+  const find = () => /** @type {HTMLInputElement | null} */ (page.querySelector("input[type=search]"));
+  if (!find()) {
+    location.hash = href("members");
+    redraw();
+  }
+  find()?.focus();
+  find()?.select();
+}
+
+addEventListener("keydown", (event) => {
+  const isTyping = document.activeElement?.matches("input:not([type=checkbox]), textarea");
+  if (event.key !== "/" || event.ctrlKey || event.metaKey || isTyping || store.connection === "login") return;
+
+  event.preventDefault();
+  focusSearch();
+});
 
 addEventListener("hashchange", (event) => {
   redraw();

@@ -36,9 +36,12 @@ export function endpoint({ addr, raw_addr, port }) {
   return addr.includes(":") ? `[${addr}]:${port}` : `${addr}:${port}`;
 }
 
-/** @param {string | undefined} time */
-export function since(time) {
-  return time && h("time.since", { title: new Date(time).toString() }, `since ${clock(time)} · ${age(time)}`);
+/** @param {Onset} [onset] */
+export function since({ since: time, mayBeOlder } = {}) {
+  if (!time) return null;
+
+  const text = mayBeOlder ? `since ${clock(time)} or earlier` : `since ${clock(time)} · ${age(time)}`;
+  return h("time.since", { title: new Date(time).toString() }, text);
 }
 
 /** @param {Problem} problem */
@@ -51,7 +54,7 @@ export function cause({ state, text, detail }) {
 }
 
 /** @param {Problem[]} problems */
-export const reasons = (problems) => problems.map((it) => h("p.reason", null, cause(it), " ", since(it.since)));
+export const reasons = (problems) => problems.map((it) => h("p.reason", null, cause(it), " ", since(it)));
 
 /** The state with its reasons, for a table. @param {Judged} subject */
 export function stateWithReasons({ state, problems }) {
@@ -62,7 +65,7 @@ export function stateWithReasons({ state, problems }) {
   const why = first.text === `Member ${state}`
     ? first.detail && h("bdi.detail", null, printable(first.detail))
     : cause(first);
-  return [badge(state), " ", since(first.since), why && h("p.reason", null, why), reasons(others)];
+  return [badge(state), " ", since(first), why && h("p.reason", null, why), reasons(others)];
 }
 
 /** The first names as links, and the number of the others. @param {string[]} names @param {number} limit */
@@ -139,6 +142,8 @@ export function searchBox(label, placeholder) {
   return h("input", {
     type: "search",
     "aria-label": label,
+    "aria-keyshortcuts": "/",
+    title: "Press / to search",
     placeholder,
     spellcheck: "false",
     autocapitalize: "off",

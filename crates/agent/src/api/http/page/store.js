@@ -1,7 +1,7 @@
 // What the page has received from the agent. `null` stands for "not yet", which is different from "none".
 
 export const store = {
-  /** @type {"connecting" | "live" | "lost" | "login"} */
+  /** @type {"connecting" | "live" | "stale" | "lost" | "login"} */
   connection: "connecting",
   /** Why the connection is lost. */
   error: "",

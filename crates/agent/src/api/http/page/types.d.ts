@@ -10,6 +10,7 @@ interface Summary {
   cut_off: boolean;
   site: string | null;
   lost_sites: string[];
+  failing_templates: { file: string; step: string }[];
   members_revision: string;
   values_revision: string;
 }
@@ -100,12 +101,17 @@ interface ClusterEvent extends Payload {
 
 type State = "failed" | "unreachable" | "failing" | "drained" | "leaving" | "healthy" | "left";
 
+interface Onset {
+  since?: string;
+  /** Whether `since` may be only the time at which the agent first saw the state. */
+  mayBeOlder?: boolean;
+}
+
 /** One reason why a member or an instance is not healthy. */
-interface Problem {
+interface Problem extends Onset {
   state: State;
   text: string;
   detail?: string;
-  since?: string;
   /** The text among the problems of the member. Only a problem of a single service has it. */
   textOnMember?: string;
 }
@@ -123,6 +129,8 @@ interface Instance extends ListedInstance, Judged {
 }
 
 interface Member extends ListedMember, Judged {
+  /** As in `Onset`. */
+  mayBeOlder: boolean;
   instances: Instance[];
 }
 

@@ -5,6 +5,7 @@ import { heading, panel, searchBox } from "../parts.js";
 import { redraw, store } from "../store.js";
 import { search } from "../text.js";
 import { allChanges, EVENTS_MAX, timeline } from "../timeline.js";
+import { mayStream } from "../windows.js";
 
 /** @type {Change[] | null} The list at the start of a pause. */
 let paused = null;
@@ -12,6 +13,14 @@ let paused = null;
 function togglePause() {
   paused = paused ? null : allChanges();
   redraw();
+}
+
+function eventsNote() {
+  if (store.eventsError) return `Events and queries are not shown. ${store.eventsError}.`;
+  if (!mayStream()) {
+    return "Two other windows receive the events and queries. Click into this one to receive them here.";
+  }
+  return "Events and queries since this page opened.";
 }
 
 /** @param {Route} route */
@@ -26,12 +35,8 @@ export function activityView({ parameters: { q } }) {
 
   const list = timeline(changes, { limit: EVENTS_MAX, none: q ? "Nothing matches" : "No changes yet" });
 
-  const events = store.eventsError
-    ? `Events and queries are not shown. ${store.eventsError}.`
-    : "Events and queries since this page opened.";
-
   return [
-    heading("Activity", `Changes from the agent's history. ${events}`),
+    heading("Activity", `Changes from the agent's history. ${eventsNote()}`),
     panel(
       "Newest first",
       [searchBox("Search activity", "Member, service or event"), pause],

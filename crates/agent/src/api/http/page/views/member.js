@@ -81,7 +81,7 @@ function details(member) {
 
   /** @type {[string, Content][]} */
   const rows = [
-    ["Status", [member.status, " ", parts.since(member.since), h("p.muted", null, parts.untrusted(member.reason))]],
+    ["Status", [member.status, " ", parts.since(member), h("p.muted", null, parts.untrusted(member.reason))]],
     ["Round trip", roundTrip(member)],
     ["Version", member.version ? parts.untrusted(member.version) : h("span.muted", null, "unknown")],
     ["Protocol", `${member.protocol.version}`],

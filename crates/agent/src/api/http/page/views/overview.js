@@ -146,6 +146,9 @@ function problemList(subjects, limit, all) {
   );
 }
 
+/** @param {Onset} onset */
+const startOf = ({ since = "" }) => Date.parse(since);
+
 /** @param {Subject[]} group @param {string} all */
 function problemLine(group, all) {
   const [{ name, state, problems }] = group;
@@ -157,7 +160,7 @@ function problemLine(group, all) {
     const equals = group.map((it) => it.problems[index]);
     const isShared = equals.every((it) => it?.detail === problem.detail);
     const detail = isShared ? problem.detail : problem.detail && `such as: ${problem.detail}`;
-    const [earliest] = equals.flatMap((it) => it?.since ?? []).sort((a, b) => Date.parse(a) - Date.parse(b));
+    const [earliest] = equals.filter((it) => it?.since).sort((a, b) => startOf(a) - startOf(b));
     return [h("p", null, parts.cause({ ...problem, detail })), h("span", null, parts.since(earliest))];
   });
   return h("li", { key: name }, h("span", null, parts.symbol(state), who), causes, names);

@@ -32,6 +32,7 @@ export function serviceView({ services }, { subject, parameters }) {
     tags,
   ];
   const count = h("p", null, h("b", null, number(available)), ` of ${plural(instances.length, "instance")} available`);
+  const totalWeight = instances.reduce((sum, it) => sum + (it.available ? it.weight : 0), 0);
 
   return [
     parts.heading(
@@ -40,7 +41,7 @@ export function serviceView({ services }, { subject, parameters }) {
       h("div.share", null, count, parts.bar(instances)),
     ),
     drainPanel(),
-    instancesPanel(search(instances, parameters.q, textsOf)),
+    instancesPanel(search(instances, parameters.q, textsOf), totalWeight),
     parts.panel("History", null, timeline(changesOf(service), { limit: CHANGES_MAX, none: "No changes yet" })),
   ];
 }
@@ -51,22 +52,29 @@ const distinct = (texts) => [...new Set(texts)].sort(compare).slice(0, LISTED_MA
 /** @param {Instance} it */
 const textsOf = (it) => [it.node, it.id, parts.endpoint(it), it.state, it.status, ...it.tags, ...pairs(it.meta)];
 
-/** @param {Instance[]} instances */
-function instancesPanel(instances) {
+/** The weight, and its share among the available instances. @param {Instance} instance @param {number} total */
+function weightOf({ weight, available }, total) {
+  const share = available && total > 0 && ` · ${Number((100 * weight / total).toPrecision(3))} %`;
+  return h("span.weight", null, number(weight), h("span.muted", null, share));
+}
+
+/** @param {Instance[]} instances @param {number} totalWeight */
+function instancesPanel(instances, totalWeight) {
   const { shown, more } = parts.firstRows(instances);
   const rows = shown.map((it) =>
     parts.row(
       JSON.stringify([it.id, it.node]),
       [parts.memberLink(it.node), it.id !== it.name && h("p.muted", null, parts.untrusted(it.id))],
       parts.stateWithReasons(it),
-      [parts.untrusted(parts.endpoint(it)), it.weight !== 1 && h("span.muted", null, ` weight ${it.weight}`)],
+      parts.untrusted(parts.endpoint(it)),
+      weightOf(it, totalWeight),
       parts.checks(it.checks),
       parts.tags([...it.tags, ...pairs(it.meta)]),
       ...instanceDrainCell(it),
     )
   );
 
-  const columns = ["Member", "State", "Endpoint", "Checks", "Tags and metadata", ...DRAIN_COLUMN];
+  const columns = ["Member", "State", "Endpoint", "Weight", "Checks", "Tags and metadata", ...DRAIN_COLUMN];
   const list = rows.length ? parts.table("Instances", columns, rows) : parts.empty("No instance matches");
   return parts.panel("Instances", parts.searchBox("Search instances", "Member, state, tag or key=value"), list, more);
 }

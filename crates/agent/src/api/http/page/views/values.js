@@ -185,14 +185,8 @@ function focusControl() {
     ?.focus();
 }
 
-/** A browser removes the segments `.` and `..` from a path, but not if the slashes are escaped. @param {string} key */
-function pathOf(key) {
-  if (key === "." || key === "..") throw new PageError(`a browser cannot address the key "${key}"; use serf kv`);
-
-  const escaped = encodeURIComponent(key);
-  const isPlain = key.split("/").every((segment) => !/^\.{0,2}$/.test(segment));
-  return `v1/kv/${isPlain ? escaped.replaceAll("%2F", "/") : escaped}`;
-}
+/** Browsers and proxies remove `..` and `//` from a path, so the key is a parameter. @param {string} key */
+const pathOf = (key) => `v1/kv/-?full_key=${encodeURIComponent(key)}`;
 
 async function save() {
   const key = form.get("key");
@@ -206,7 +200,7 @@ async function save() {
   });
   const flags = current ? current.headers.get("X-Serf-Flags") ?? "0" : "0";
 
-  const response = await request(`${pathOf(key)}?flags=${flags}`, { method: "PUT", body: form.get("value") });
+  const response = await request(`${pathOf(key)}&flags=${flags}`, { method: "PUT", body: form.get("value") });
   return finish(key, "Saved.", await response.json());
 }
 
