@@ -14,6 +14,7 @@ pub(crate) mod leave;
 pub(crate) mod local;
 pub(crate) mod maintenance;
 pub(crate) mod member_filter;
+mod metrics;
 pub(crate) mod peers;
 pub(crate) mod queries;
 pub(crate) mod readiness;
@@ -220,11 +221,6 @@ impl Core {
         // Boxed, because each caller would otherwise reserve the memory for all probes.
         Box::pin(doctor::examine(&doctor, &self.serf, &self.telemetry, &locality, address, observations))
             .await
-    }
-
-    /// All metrics, as a page for Prometheus.
-    pub(crate) fn metrics_page(&self) -> String {
-        self.telemetry.page(self.serf.lost_sites().len())
     }
 
     // Members

@@ -4,6 +4,7 @@
 //! grow, so all values are computed from a [`Reading`], or from the difference between two. No timer is needed.
 
 mod changes;
+pub(crate) mod cluster;
 mod collector;
 pub(crate) mod incidents;
 mod prometheus;
@@ -17,9 +18,11 @@ use serfdom::proto::swim::Histogram;
 use serfdom::{MetricsSnapshot, Name, Stats};
 use tokio::{runtime::Handle, sync::watch};
 
+use self::cluster::{ClusterView, ServiceCount};
 use self::collector::Collector;
 pub(crate) use self::collector::Collectors;
 use self::incidents::{Incident, Incidents};
+use crate::model::catalog::Catalog;
 
 /// Maximum number of names of events for which there are separate metrics, and of names of queries and scripts.
 /// Peers choose these names, and collectors keep a file for each. Further names count as [`OTHER`].
@@ -44,6 +47,8 @@ struct State {
     /// The host name, which becomes part of the names of gauges. `None` if no collector is configured.
     host: Option<String>,
     faults: Incidents,
+    /// The services on the last page for Prometheus.
+    services: Vec<ServiceCount>,
 }
 
 /// The statistics of the node and the agent at one time.
@@ -55,8 +60,6 @@ struct Reading {
     started: u64,
     #[deref]
     node: Stats,
-    /// Set only for a page for Prometheus.
-    lost_sites: usize,
     agent: AgentStats,
     events: BTreeMap<String, u64>,
     queries: BTreeMap<String, u64>,
@@ -181,10 +184,16 @@ impl Telemetry {
         });
     }
 
-    /// Formats all metrics for Prometheus. The statistics of the node lack the number of lost sites.
-    pub(crate) fn page(&self, lost_sites: usize) -> String {
-        let now = Reading { lost_sites, ..self.0.borrow().now.clone() };
-        prometheus::page(&now)
+    /// Formats all metrics for Prometheus. It reads each instance of the catalog.
+    pub(crate) fn page(&self, mut cluster: ClusterView, catalog: &Catalog) -> String {
+        if catalog.is_complete() {
+            let previous = self.0.borrow().services.clone();
+            cluster.add_services(catalog, previous, Instant::now());
+            self.0.send_modify(|state| state.services = cluster.services.clone());
+        }
+
+        let now = self.0.borrow().now.clone();
+        prometheus::page(&now, &cluster)
     }
 
     /// Formats the changes of the last minute for SIGUSR1, or the state if nothing has changed.

@@ -6,18 +6,19 @@ use std::fmt::{Display, Write};
 use serfdom::Stats;
 use serfdom::proto::{serf::Gauges, swim::Histogram};
 
+use super::cluster::ClusterView;
 use super::{Attempts, Reading, tasks};
 use crate::support::platform::{open_files, process};
 use crate::support::shell::program;
 
-pub(super) fn page(reading: &Reading) -> String {
+pub(super) fn page(reading: &Reading, cluster: &ClusterView) -> String {
     let mut page = Page::default();
-    table(&mut page, reading);
+    table(&mut page, reading, cluster);
     page.text
 }
 
 #[rustfmt::skip]
-fn table(p: &mut Page, reading: &Reading) {
+fn table(p: &mut Page, reading: &Reading, cluster: &ClusterView) {
     let Reading { node: Stats { gauges, serf, gossip, driver, .. }, agent, .. } = reading;
 
     // The process. Values from `/proc` are 0 on systems without it.
@@ -39,7 +40,9 @@ fn table(p: &mut Page, reading: &Reading) {
     p.gauge("serf_suspected_members", "Members that may have failed and can still refute it.").value(gauges.suspected);
     p.gauge("serf_unreachable_members", "Members that are unreachable or flapping, and have not failed.")
         .value(gauges.unreachable);
-    p.gauge("serf_lost_sites", "Other sites that this agent cannot reach.").value(reading.lost_sites);
+    p.gauge("serf_lost_sites", "Other sites that this agent cannot reach.").value(cluster.lost_sites);
+    p.gauge("serf_flapping_member_outages", "Recent outages of a member that flaps. Other members have no series.")
+        .by("member", cluster.flapping.iter().cloned());
     p.counter("serf_member_joins_total", "Members that joined or rejoined.").value(serf.joins);
     p.counter("serf_member_flaps_total", "Members that rejoined shortly after a failure.").value(serf.flaps);
     p.counter("serf_member_leaves_total", "Members that left.").value(serf.left);
@@ -55,6 +58,20 @@ fn table(p: &mut Page, reading: &Reading) {
     p.counter("serf_reconnects_total", "Attempts to reconnect to a failed member.").value(serf.reconnects);
     p.counter("serf_refutations_total", "Messages that this node has failed or left, which it refuted.")
         .by("claim", [("failed", gossip.refuted), ("left", serf.refuted)]);
+
+    // The services of the cluster
+    p.gauge("serf_services", "Services of the cluster that have an instance.").optional(cluster.service_total);
+    p.gauge("serf_service_instances", "Instances of a service in the cluster, with any status.")
+        .by("service", cluster.services.iter().map(|service| (&service.name, service.instances)));
+    p.gauge("serf_service_available_instances", "Instances of a service that service discovery publishes.")
+        .by("service", cluster.services.iter().map(|service| (&service.name, service.available)));
+
+    // Agreement
+    p.gauge("serf_members_digest", "Equal on agents that list the same members as alive.")
+        .optional(cluster.members_digest);
+    p.gauge("serf_services_digest", "Equal on agents that have the same instances in service.")
+        .optional(cluster.services_digest);
+    p.gauge("serf_values_digest", "Equal on agents that have the same shared values.").optional(cluster.values_digest);
 
     // Events and queries
     p.counter("serf_user_events_total", "New user events by name.").by("name", &reading.events);
@@ -279,6 +296,12 @@ impl Page {
 
     fn value(&mut self, value: impl Display) {
         self.sample("", &[], value);
+    }
+
+    fn optional(&mut self, value: Option<impl Display>) {
+        if let Some(value) = value {
+            self.value(value);
+        }
     }
 
     /// Writes one value for each value of a label.

@@ -6,6 +6,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::{TcpListener, UdpSocket};
 
 use super::*;
+use crate::model::testing::node;
 
 /// A time at the start of an interval.
 const START: Duration = Duration::from_secs(1_800_000_000);
@@ -65,7 +66,7 @@ fn every_statistic_of_the_node_is_exported() {
 
 #[test]
 fn names_follow_the_rules_in_the_documentation() {
-    let page = prometheus::page(&full_reading());
+    let page = prometheus::page(&full_reading(), &ClusterView::default());
     let (mut families, mut series, mut current) = (BTreeSet::new(), BTreeSet::new(), ("", ""));
     for line in page.lines() {
         if let Some((name, help)) = line.strip_prefix("# HELP ").and_then(|rest| rest.split_once(' ')) {
@@ -100,10 +101,22 @@ fn names_follow_the_rules_in_the_documentation() {
 }
 
 #[test]
-fn metrics_in_the_documentation_exist() {
-    let docs = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
-    let docs = std::fs::read_to_string(docs).expect("docs/metrics.md");
-    let page = prometheus::page(&full_reading());
+fn incomplete_catalog_gives_no_series_of_services() {
+    let telemetry = Telemetry(watch::Sender::default());
+    for awaits_join in [true, false] {
+        let catalog = Catalog::of_nodes("a".into(), [node("a 10.0.0.1 alive | web 80")], awaits_join);
+        let page = telemetry.page(ClusterView::default(), &catalog);
+        assert_eq!(page.contains("\nserf_service"), !awaits_join);
+    }
+}
+
+#[test]
+fn metrics_in_the_documentation_and_the_rules_exist() {
+    let read =
+        |file| std::fs::read_to_string(format!("{}/../../{file}", env!("CARGO_MANIFEST_DIR"))).expect(file);
+    let docs =
+        ["docs/metrics.md", "docs/guides/alerts.md", "deploy/prometheus/serf.rules.yml"].map(read).concat();
+    let page = prometheus::page(&full_reading(), &ClusterView::default());
     let words = docs.split(|c: char| !c.is_ascii_lowercase() && c != '_');
     for word in words.filter(|word| word.starts_with("serf_") && *word != "serf_") {
         let name = ["_bucket", "_sum", "_count"].iter().fold(word, |name, end| name.trim_end_matches(end));
@@ -118,7 +131,7 @@ fn page_has_the_values_of_the_statistics() {
     reading.node.gossip.udp_sent = 1 << 60;
     reading.node.gossip.probe_time.record(Duration::from_millis(1));
     reading.node.gossip.probe_time.record(Duration::from_secs(60));
-    let page = prometheus::page(&reading);
+    let page = prometheus::page(&reading, &ClusterView::default());
     for line in [
         "serf_members{status=\"alive\"} 4",
         "serf_gossip_datagrams_sent_bytes_total 1152921504606846976",

@@ -49,9 +49,10 @@ pub(super) async fn summary(cx: Context, _: Query<NoParameters>) -> Response {
 /// Get the metrics for Prometheus
 #[utoipa::path(get, path = "/metrics",
     responses((status = 200, description = "The metrics.", body = String, content_type = "text/plain")))]
-pub(super) async fn scrape_metrics(cx: Context) -> Response {
+pub(super) async fn scrape_metrics(cx: Context) -> ApiResult {
     let headers = [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    cx.expensive(|| (headers, cx.core().metrics_page())).await
+    let page = cx.core().metrics_page().await;
+    cx.expensive_on_thread(move || (headers, page())).await
 }
 
 #[derive(serde::Serialize, utoipa::ToSchema)]

@@ -255,6 +255,13 @@ impl<'a> SharedValues<'a> {
         self.driver.read(Node::values_status)
     }
 
+    /// A hash of all values and deletions. Nodes that agree have the same one. It takes constant time.
+    #[doc(hidden)]
+    pub fn digest(self) -> u64 {
+        let [values, _] = self.driver.read(Node::state_digests);
+        values
+    }
+
     /// Stops waiting for the [silent members and seeds](Status::awaited). The values of this node and of its live peers
     /// then count as those of the cluster.
     ///
