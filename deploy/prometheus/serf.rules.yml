@@ -54,19 +54,16 @@ groups:
           summary: Agents list {{ $value }} of the members as failed.
           description: Run `serf members -status=failed`. Remove a machine that will not return with `serf force-leave`.
 
+      # An agent with a bad link reports all of its peers, so half of the agents must name the member.
       - alert: SerfMemberFlapping
-        expr: max by (job, member) (serf_member_recent_flaps) > 0
+        expr: >-
+          count by (job, member) (serf_flapping_member_outages)
+          >= on (job) group_left count by (job) (serf_members_digest) / 2
+        for: 1m
         labels: { severity: warning }
         annotations:
           summary: The member {{ $labels.member }} is flapping.
-          description: Run `serf history` for the times of its outages, and examine its network link.
-
-      - alert: SerfMemberKeepsFailing
-        expr: max by (job) (changes(serf_member_flaps_total[15m])) >= 3
-        labels: { severity: warning }
-        annotations:
-          summary: Members have failed and returned {{ $value }} times.
-          description: Run `serf history` for their names. Look for crashes or a lack of memory there.
+          description: Run `serf history` for the times and causes of its outages. Examine its link, its load and its log.
 
       - alert: SerfSiteLost
         expr: max by (job) (serf_lost_sites) > 0
