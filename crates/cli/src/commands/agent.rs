@@ -2,7 +2,7 @@
 
 mod setting_flags;
 
-use serfdom_agent::command_line::{check_data_dir, restart_report, run_program};
+use serfdom_agent::command_line::{check_data_dir, check_templates, restart_report, run_program};
 use serfdom_agent::config::{HostNames, Sources, load};
 
 use self::setting_flags::{FlagTable, sets};
@@ -128,6 +128,7 @@ fn run(flags: &Flags, out: &mut Output) -> Result {
         }
         let mut loaded = load(&sources, HostNames::Skip);
         check_data_dir(&mut loaded);
+        check_templates(&mut loaded);
         out.line(trimmed(&out.escape_block(loaded.to_string().as_bytes())));
         return exit_code(loaded.error().is_none());
     }

@@ -1,6 +1,7 @@
 //! A failing template in `-check-config`, the doctor, the summary for the page, and the metrics.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
@@ -84,4 +85,46 @@ fn invalid_template_of_serf_render_is_reported_at_its_start_and_at_a_reload() {
         Command::new("kill").args(["-HUP", &render.0.id().to_string()]).status().expect("a signal");
         wait_findings(&agent, findings);
     }
+}
+
+#[test]
+fn check_of_the_configuration_warns_of_files_that_the_user_of_the_agent_cannot_use() {
+    let agent = super::agent();
+    agent.write("secret", "text");
+    for directory in ["data", "closed"] {
+        fs::create_dir(agent.path(directory)).expect("created");
+    }
+    agent.write("closed/shared", "");
+    for (path, mode) in
+        [("", 0o755), ("in", 0o644), ("secret", 0), ("closed/shared", 0o666), ("closed", 0o555)]
+    {
+        fs::set_permissions(agent.path(path), Permissions::from_mode(mode)).expect("a mode");
+    }
+    // Root can write everywhere, so only the owner of the data causes warnings.
+    if agent.path("data").metadata().expect("a directory").uid() == 0 {
+        chown(agent.path("data"), Some(4711), Some(4711)).expect("an owner");
+    }
+
+    let targets = ["closed/new", "missing/new", "data", "closed/shared", "data/new", "/dev/stdout"];
+    let mut templates = targets.map(|to| json!({"from": "in", "to": to})).to_vec();
+    templates.push(json!({"from": "secret", "name": "secret"}));
+    agent.write(
+        "checked.json",
+        &json!({"data_dir": "data", "bind": "127.0.0.1", "templates": templates}).to_string(),
+    );
+
+    let mut check = serf(&agent, &["agent", "-check-config", "-config-file=checked.json"]);
+    let output = check.output().expect("the program starts");
+    fs::set_permissions(agent.path("closed"), Permissions::from_mode(0o755)).expect("a mode");
+
+    let report = String::from_utf8_lossy(&output.stdout);
+    let warnings = [
+        "cannot write closed/new: permission denied; let the agent's user write there, or use the unit serf-render@",
+        "cannot write missing/new: no such file or directory; create its directory",
+        "cannot write data: not a regular file",
+        "secret: permission denied",
+    ];
+    assert!(output.status.success() && warnings.iter().all(|text| report.contains(text)), "{report}");
+    assert_eq!(report.matches("warning: 'templates[").count(), warnings.len(), "{report}");
+    assert!(!agent.path("data/new").exists());
 }
