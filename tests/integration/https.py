@@ -22,6 +22,8 @@ SERVERS = {
     8009: ("rsa", "auth_basic x; auth_basic_user_file $DIR/users;"),
     8010: ("expired-self", ""),
     8011: ("other-name", ""),
+    8012: ("p521", "ssl_protocols TLSv1.2;"),
+    8013: ("rsa", "ssl_protocols TLSv1.2; ssl_prefer_server_ciphers on; ssl_ecdh_curve secp521r1:secp384r1;"),
 }
 OWN = {"tls_ca_file": "ca.pem"}
 SKIP = {"tls_skip_verify": True}
@@ -44,6 +46,8 @@ CASES = [
     ("https://localhost:8006", SKIP, "passing"),
     ("https://localhost:8007", SKIP, "passing"),
     ("https://localhost:8008", SKIP, "passing"),
+    ("https://localhost:8012", SKIP, "passing"),
+    ("https://localhost:8013", SKIP, "passing"),
     ("https://admin:p%40ss@localhost:8009", OWN, "passing"),
     ("https://admin:wrong@localhost:8009", OWN, "HTTP status 401"),
     ("https://localhost:8010", {"tls_ca_file": "expired-self.pem"}, "expired"),

@@ -43,7 +43,7 @@ def empty_host(request: str, consul: Record, ours: Record) -> None:
 
 
 def rare_tls(request: str, consul: Record, ours: Record) -> None:
-    """TLS 1.2 with CBC, with the key exchange of RSA or with a P-521 key fails."""
+    """TLS 1.2 with CBC or with the key exchange of RSA fails."""
     if " of rare-tls-" in request and ours["value"] in (None, ["http", "critical"]):
         replace(consul, ours)
 
@@ -125,7 +125,8 @@ def responses_and_tls(s: Script) -> None:
         "endless-header": {"HTTP": url(raw=ok + "A: ", forever="x" * 50)},
         "self-signed-root": {"HTTP": SECURE},
         "other-name": {"HTTP": "https://127.0.0.1:19101"},
-        **{f"rare-tls-{port}": {"HTTP": f"https://localhost:{port}", "TLSSkipVerify": True} for port in (19103, 19104, 19105)},
+        "p521": {"HTTP": "https://localhost:19103", "TLSSkipVerify": True},
+        **{f"rare-tls-{port}": {"HTTP": f"https://localhost:{port}", "TLSSkipVerify": True} for port in (19104, 19105)},
     })
 
 

@@ -8,7 +8,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::connect::connect;
-use super::tls::{self, Protocol, Tls};
+use super::curves::{Curves, may_lack_curve};
+use super::tls::{self, Protocol, Tls, Trust};
 use super::url::{bracketed, without_zone};
 use crate::support::text::os_error;
 
@@ -73,15 +74,20 @@ impl Endpoint {
         let Some(tls) = &self.tls else { return Ok(Box::new(self.connect().await?)) };
 
         let name = tls.handshake_name(self.server_name()).map_err(|error| tls.describe_setup(&error))?;
-        let connector = tls.connector(protocol).await.map_err(|error| tls.describe_setup(&error))?;
+        let mut curves = Curves::Implemented;
+        loop {
+            let connector =
+                tls.connector(protocol, curves).await.map_err(|error| tls.describe_setup(&error))?;
+            let error = match connector.connect(name.clone(), self.connect().await?).await {
+                Ok(stream) => return Ok(Box::new(stream)),
+                Err(error) => error,
+            };
 
-        match connector.connect(name, self.connect().await?).await {
-            Ok(stream) => Ok(Box::new(stream)),
-            Err(error) => Err(format!(
-                "TLS with {} failed: {}",
-                self.address(),
-                tls::describe(&error, tls.dialect, protocol)
-            )),
+            if curves == Curves::WithP521 || tls.trust != Trust::Any || !may_lack_curve(&error) {
+                let problem = tls::describe(&error, tls.dialect, protocol);
+                return Err(format!("TLS with {} failed: {problem}", self.address()));
+            }
+            curves = Curves::WithP521;
         }
     }
 

@@ -1,6 +1,7 @@
 //! One check and its attempts. `settings` reads the agent's own format, and `config::consul` that of Consul.
 
 mod connect;
+mod curves;
 pub(crate) mod dialect;
 pub(crate) mod endpoint;
 pub(crate) mod grpc;

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio_rustls::TlsConnector;
 
+use super::curves::Curves;
 use super::dialect::Dialect;
 use super::verifier::{AuthorityVerifier, NoVerifier, webpki_error};
 use crate::support::files::{self, FileError};
@@ -100,11 +100,15 @@ impl Tls {
     }
 
     /// Prepares one handshake. An own authority is read each time, so that a renewed one needs no reload.
-    pub(super) async fn connector(&self, protocol: Protocol) -> Result<TlsConnector, TlsError> {
+    pub(super) async fn connector(
+        &self,
+        protocol: Protocol,
+        curves: Curves,
+    ) -> Result<TlsConnector, TlsError> {
         let settings = self.clone();
         let verifier = spawn_blocking(move || settings.verifier()).await??;
 
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let builder = ClientConfig::builder_with_provider(Arc::new(curves.provider()));
         let builder = builder.with_safe_default_protocol_versions()?;
         let mut config = builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
 
@@ -236,9 +240,10 @@ fn remedy(error: &Error, dialect: Dialect, protocol: Protocol) -> Option<String>
         }
         Error::AlertReceived(AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure)
         | Error::PeerIncompatible(_) => {
-            "a check needs TLS 1.3, or 1.2 with ECDHE and AES-GCM or ChaCha20 and without P-521, and has no \
-             client certificate"
-                .to_owned()
+            format!(
+                "a check needs TLS 1.3, or 1.2 with ECDHE and AES-GCM or ChaCha20, takes P-521 only in a certificate \
+                 with {skip_verify}, and has no client certificate; for other servers, use {command} with curl"
+            )
         }
         _ => return None,
     })
