@@ -239,7 +239,7 @@ impl Doctor {
         let (mut addresses, mut findings) = sources::addresses(&list, is_needed).await;
         if address.is_empty() {
             let joins = [&self.start_join[..], &addresses].concat();
-            addresses = if self.members.is_empty() { joins } else { Vec::new() };
+            addresses = if self.members.is_empty() || self.awaits_peers() { joins } else { Vec::new() };
             peers = self.sample_members();
             skipped = (self.members.len() + self.failed.len() - peers.len()) as u64;
         }
@@ -271,6 +271,13 @@ impl Doctor {
         }
         findings.sort_by(|a, b| (&a.node, &a.address).cmp(&(&b.node, &b.address)));
         DoctorResponse { examined: peers.len() as u64, findings, skipped }
+    }
+
+    /// Whether the node waits for silent members or seeds. Its members may then be only a part of the cluster, such as
+    /// those that have missed a key rotation.
+    fn awaits_peers(&self) -> bool {
+        let status = self.serf.as_ref().map(|serf| serf.values().status());
+        status.is_some_and(|status| !status.is_confirmed && !status.awaited.is_empty())
     }
 
     /// Chooses the live and the failed members to probe. Those of a lost site would only time out.

@@ -20,8 +20,9 @@ pub(crate) const COMMAND: Command = Command {
     about: "Probe the members, and print one line for each fault with its remedy. With ADDRESS, probe only the node at \
         this gossip address, or the member with this name. The command joins no cluster.\n\
         It finds blocked UDP and TCP, wrong keys, labels and ports, duplicate names, unreachable advertised addresses, \
-        lost large packets, overloaded nodes, lost and wrong sites, and jumps of the local clock. It tests TCP and large \
-        packets only in the direction of the peer, so run it on both nodes.\n\
+        lost large packets, overloaded and flapping nodes, lost and wrong sites, jumps of the local clock, and failing \
+        templates of this machine. It tests TCP and large packets only in the direction of the peer, so run it on \
+        both nodes.\n\
         On a terminal, and with -health, it also reports failing checks with their last error, drains, and services \
         without an available instance.\n\
         The local agent sends the probes. If it does not run, or is one of HashiCorp's Serf, pass its configuration. \

@@ -112,6 +112,20 @@ fn keyring_file_with_a_wrong_first_key_is_named_at_the_start_and_by_the_doctor()
     peer.wait_status("new", "alive");
 }
 
+#[test]
+fn doctor_finds_the_other_key_of_the_seeds_although_the_node_has_a_peer() {
+    let [old, new] = KEYS;
+    let seeds = ["a", "b", "c"].map(|name| InProcess::start(name, json!({"encrypt_key": new})));
+    let settings = json!({"encrypt_key": old, "retry_join": seeds.each_ref().map(|seed| &seed.gossip)});
+    let [first, second] = ["d", "e"].map(|name| InProcess::start(name, settings.clone()));
+    first.join(&second);
+    first.wait_status("e", "alive");
+
+    until("the doctor probes the seeds", || {
+        run(&first, "doctor", "-format=text").1.contains("wrong-key").then_some(())
+    });
+}
+
 /// Runs `serf tags -set`.
 fn set_tag(agent: &Agent, tag: &str) -> std::process::Output {
     agent.cli("tags", &["-set", tag])
