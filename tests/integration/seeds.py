@@ -94,7 +94,12 @@ def lookup_is_repeated_until_the_server_has_records(serf, dns):
     # Some servers have an address in place of the target's name.
     dns.serve(f"--srv-host={NAME}.second.test,127.0.0.1,{seed.port}")
     assert '"examined": 1' in run(f"{serf} doctor {node.rpc} -format=json dnssrv+{NAME} || true")
-    stop(seed, node)
+
+    # The port of an entry replaces that of the record.
+    dns.serve(f"--srv-host={NAME}.second.test,127.0.0.1,1")
+    late = Agent(serf, "late", f"-retry-join=dnssrvnoa+{NAME}:{seed.port}")
+    late.expect_members("late", "node", "seed")
+    stop(seed, node, late)
 
 
 def truncated_answer_comes_over_tcp_from_the_second_server(serf, dns):

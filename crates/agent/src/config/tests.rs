@@ -203,7 +203,7 @@ fn mistakes_in_seed_sources_are_reported() {
         (r#"{"retry_join": ["a", "exec= "]}"#, "'retry_join[1]': the command is missing"),
         (r#"{"retry_join": ["dnssrv+"]}"#, "is not a domain name"),
         (r#"{"retry_join": ["dnssrv+a..b"]}"#, "is not a domain name"),
-        (r#"{"retry_join": ["dnssrv+a:7946"]}"#, "the records have the ports"),
+        (r#"{"retry_join": ["dnssrv+a:79460"]}"#, "a port from 1 to 65535"),
         (r#"{"retry_join": ["provider=aws tag_key=a"]}"#, "exec=discover -q addrs provider="),
         (r#"{"retry_join": "exec=list s3cret"}"#, r#"invalid type: string "exec=list ...""#),
     ] {

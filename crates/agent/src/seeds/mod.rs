@@ -8,7 +8,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use serfdom::address::{COMMAND_PREFIX, SourceEntry, split_list};
+use serfdom::address::{COMMAND_PREFIX, HostPort, SourceEntry, split_list};
 use serfdom::net::Boxed;
 use serfdom::proto::swim::Backoff;
 use serfdom::{ResolveError, SeedSource};
@@ -97,6 +97,13 @@ pub(crate) fn is_host_name(text: &str) -> bool {
 
     let name = text.strip_suffix('.').unwrap_or(text);
     name.len() <= 253 && name.split('.').all(is_label)
+}
+
+/// Splits `NAME` or `NAME:PORT`, which follows `dnssrv+`. The port replaces those of the records.
+pub(crate) fn srv_name(text: &str) -> Option<(&str, Option<u16>)> {
+    let HostPort { host, port, .. } = HostPort::parse(text).ok()?;
+    let port = port.map(str::parse).transpose().ok()?;
+    if is_host_name(host) && port != Some(0) { Some((host, port)) } else { None }
 }
 
 /// An entry that stands for other addresses.

@@ -12,8 +12,8 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::is_host_name;
 use super::resolv_conf::ResolvConf;
+use super::{is_host_name, srv_name};
 use crate::support::text::os_error;
 
 /// Size of the buffer for a datagram. Without EDNS, a server should send at most 512 bytes.
@@ -35,24 +35,22 @@ pub(super) async fn look_up(name: &str, limit: Duration) -> Result<Vec<String>, 
     if cfg!(windows) {
         return Err("dnssrv+ does not work on Windows; use a host name or exec=".to_owned());
     }
-    if !is_host_name(name) {
-        return Err("not a domain name".to_owned());
-    }
+    let (name, port) = srv_name(name).ok_or("not a domain name")?;
 
     // The file can change while the agent runs.
     let conf = spawn_blocking(ResolvConf::read).await.map_err(|error| error.to_string())?;
-    timeout(limit, search(conf, name)).await.map_err(|_| format!("timed out after {limit:?}"))?
+    timeout(limit, search(conf, name, port)).await.map_err(|_| format!("timed out after {limit:?}"))?
 }
 
 /// Tries the names of the search list until one has records.
-async fn search(mut conf: ResolvConf, name: &str) -> Result<Vec<String>, String> {
+async fn search(mut conf: ResolvConf, name: &str, port: Option<u16>) -> Result<Vec<String>, String> {
     let mut rejection = None;
     let mut is_denied = false;
 
     for candidate in conf.candidates(name) {
         // A search domain can make a name too long.
         let Some(query) = query(&candidate) else { continue };
-        match ask_servers(&mut conf, &query, &candidate).await {
+        match ask_servers(&mut conf, &query, &candidate).await.map(|response| targets(&response, port)) {
             Ok(targets) if targets.is_empty() => is_denied = true,
             Ok(targets) => return Ok(targets),
             // Each further name would take another timeout.
@@ -79,7 +77,7 @@ fn query(name: &str) -> Option<Packet> {
 }
 
 /// Asks the servers in turn. One that fails moves to the end, so that it delays no other name of the search list.
-async fn ask_servers(conf: &mut ResolvConf, query: &Packet, name: &str) -> Result<Vec<String>, Failure> {
+async fn ask_servers(conf: &mut ResolvConf, query: &Packet, name: &str) -> Result<Packet, Failure> {
     let mut tries_left = conf.attempts * conf.servers.len();
     let mut rejection = None;
 
@@ -87,7 +85,7 @@ async fn ask_servers(conf: &mut ResolvConf, query: &Packet, name: &str) -> Resul
         let server = conf.servers[0];
         let failure = match timeout(conf.timeout, exchange(server, query, conf.is_tcp_only)).await {
             Ok(Ok(response)) => match response.header().rcode() {
-                Rcode::NOERROR | Rcode::NXDOMAIN => return Ok(targets(&response)),
+                Rcode::NOERROR | Rcode::NXDOMAIN => return Ok(response),
                 code => Failure::Rejected(server, code, name.to_owned()),
             },
             Ok(Err(error)) => Failure::NoAnswer(server, os_error(&error)),
@@ -146,13 +144,13 @@ fn response_to(query: &Packet, bytes: Vec<u8>) -> Option<Packet> {
 }
 
 /// The targets in a response. The owner of a record is not compared, because the name may be an alias.
-fn targets(response: &Packet) -> Vec<String> {
+fn targets(response: &Packet, port: Option<u16>) -> Vec<String> {
     let Ok(answer) = response.answer() else { return Vec::new() };
 
     let mut targets = Vec::new();
     for record in answer.limit_to_in::<Srv<ParsedName<_>>>().map_while(Result::ok) {
         let host = record.data().target().to_string();
-        let (host, port) = (host.trim_end_matches('.'), record.data().port());
+        let (host, port) = (host.trim_end_matches('.'), port.unwrap_or(record.data().port()));
 
         // RFC 2782 forbids an address as the target, but some servers send one. The target "." means "no service".
         if host.parse::<Ipv4Addr>().is_ok() {

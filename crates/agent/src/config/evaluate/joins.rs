@@ -5,7 +5,7 @@ use serfdom::address::SourceEntry;
 use crate::config::address::join_warning;
 use crate::config::collector::Collector;
 use crate::config::settings::Settings;
-use crate::seeds::{PROVIDER_PREFIX, is_host_name};
+use crate::seeds::{PROVIDER_PREFIX, srv_name};
 
 pub(super) fn validate(collector: &mut Collector, settings: &Settings) {
     for (index, entry) in settings.start_join.iter().enumerate() {
@@ -25,8 +25,8 @@ pub(super) fn validate(collector: &mut Collector, settings: &Settings) {
             Some(SourceEntry::Command("")) => {
                 collector.reject(&key, "the command is missing", "write exec=COMMAND");
             }
-            Some(SourceEntry::Srv(name)) if !is_host_name(name) => {
-                let remedy = "write a name such as dnssrv+_serf._tcp.example.com; the records have the ports";
+            Some(SourceEntry::Srv(name)) if srv_name(name).is_none() => {
+                let remedy = "write dnssrv+NAME, or dnssrv+NAME:PORT with a port from 1 to 65535";
                 collector.reject(&key, format!("{name:?} is not a domain name"), remedy);
             }
             Some(_) => {}
