@@ -179,9 +179,9 @@ fn system_roots() -> Result<Arc<AuthorityVerifier>, TlsError> {
 }
 
 fn read_authority(path: &Path) -> Result<AuthorityVerifier, TlsError> {
-    let file = files::read_text(path).map_err(TlsError::AuthorityFile)?;
+    let text = serfdom::text::pem(&files::read(path).map_err(TlsError::AuthorityFile)?);
 
-    let certificates = CertificateDer::pem_slice_iter(file.text.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let certificates = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
     let certificates =
         certificates.map_err(|source| TlsError::AuthorityPem { path: path.to_owned(), source })?;
 

@@ -7,7 +7,6 @@ use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{Error, ServerConfig};
-use serfdom::text::decode;
 
 use crate::support::files::{self, FileError};
 
@@ -126,11 +125,7 @@ impl<'a> PemFile<'a> {
             return Err(CertificateError::Binary { setting, path: path.to_owned() });
         }
 
-        // The parser finds a marker only at the start of a line. In indented or concatenated files, it is elsewhere.
-        let text = decode(&content).text;
-        let text = text.replace("-----BEGIN ", "\n-----BEGIN ").replace("-----END ", "\n-----END ");
-        let lines: Vec<&str> = text.lines().map(str::trim).collect();
-        Ok(Self { setting, path, text: lines.join("\n") })
+        Ok(Self { setting, path, text: serfdom::text::pem(&content) })
     }
 
     fn has_certificate(&self) -> bool {

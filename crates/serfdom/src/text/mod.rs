@@ -88,10 +88,19 @@ pub fn secret(content: &[u8]) -> Result<String, SecretError> {
     }
 }
 
-/// PEM data without indentation. Line breaks may be written as `\n`, because many stores of secrets hold one line.
+/// PEM data without indentation and comments. Line breaks may be written as `\n`, because many stores of secrets hold one line.
 pub fn pem(content: &[u8]) -> String {
     let text = clean(&decode(content).text).replace("\\r", "").replace("\\n", "\n");
-    text.split(['\r', '\n']).flat_map(|line| [trim(line), "\n"]).collect()
+
+    let mut data = String::new();
+    for line in text.split(['\r', '\n']).filter(|line| !trim(line).starts_with('#')) {
+        // A parser finds a marker only at the start of a line. In concatenated files, it can follow another one.
+        let line = line.replace("-----BEGIN ", "\n-----BEGIN ").replace("-----END ", "\n-----END ");
+        for part in line.lines().map(trim).filter(|part| !part.is_empty()) {
+            data.extend([part, "\n"]);
+        }
+    }
+    data
 }
 
 #[cfg(test)]
