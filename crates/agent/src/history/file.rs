@@ -171,9 +171,12 @@ fn read(path: &Path, node: &Name, queues: &mut Queues) -> Result<(), Unusable> {
         // A crash has interrupted the last write.
         let is_torn = !line.ends_with(b"\n") && (line.len() as u64) < LINE_MAX;
 
-        match serde_json::from_slice::<StoredEntry>(&line).map(StoredEntry::into_entry) {
-            Ok(Some(entry)) => queues.restore(entry),
-            Ok(None) => {}
+        match serde_json::from_slice::<StoredEntry>(&line) {
+            Ok(stored) if !stored.is_known() => {}
+            Ok(stored) => match stored.into_entry() {
+                Some(entry) => queues.restore(entry),
+                None => damaged = damaged.or(Some(number)),
+            },
             Err(_) if is_torn || line.trim_ascii().is_empty() => {}
             Err(_) => damaged = damaged.or(Some(number)),
         }

@@ -94,6 +94,11 @@ impl StoredEntry {
         }
     }
 
+    /// Whether this version has its change and its topic.
+    pub(super) fn is_known(&self) -> bool {
+        matches!((&self.change, &self.topic), (Some(Word::Known(_)), Some(Word::Known(_))))
+    }
+
     /// `None` without a node or a valid time, and for a change or topic of a later version.
     pub(super) fn into_entry(self) -> Option<Entry> {
         let (Some(Word::Known(change)), Some(Word::Known(topic))) = (self.change, self.topic) else {

@@ -37,6 +37,17 @@ fn format_1_is_read_whole_and_written_the_same() {
 }
 
 #[test]
+fn entry_with_an_invalid_time_is_damage() {
+    let directory = Directory::new();
+    directory.write(FILE_NAME, &FORMAT_1.replacen(".000Z", "+0100", 1));
+
+    let (mut file, entries) = open(&directory);
+    file.rewrite(&entries, 0).expect("written");
+    assert_eq!(entries.len(), ENTRIES - 1);
+    assert_eq!(names(&directory), [FILE_NAME, "history.log.damaged-1"]);
+}
+
+#[test]
 fn torn_line_editors_and_later_versions_are_no_damage() {
     for text in [
         format!("{FORMAT_1}{{\"position\":9,\"ti"),

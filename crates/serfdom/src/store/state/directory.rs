@@ -157,7 +157,14 @@ impl DataDir {
     fn compare_owner(&mut self) {
         self.owner = Owner::of_directory(&self.options.claimant, &self.path);
         self.saved_owner = Owner::read(&self.path);
-        let Some(last) = self.saved_owner.clone() else { return };
+        let Some(last) = self.saved_owner.clone() else {
+            let path = self.path.join(OWNER_FILE);
+            if path.exists() {
+                let effect = "so a copy of the directory or a new name is not noticed";
+                log::warn!(target: "serf", "{} is damaged, unreadable or newer, {effect}", path.display());
+            }
+            return;
+        };
 
         self.owner.has_moved = last.has_moved || self.owner.is_in_other_cluster(&last);
 

@@ -11,6 +11,7 @@ use serfdom_proto::wire::encrypt::Key;
 
 use crate::store::disk::open_read_only;
 use crate::store::state::lock::LOCK_FILE;
+use crate::text::decode;
 
 pub(super) const OWNER_FILE: &str = "owner";
 const FIRST_LINE: &str = "serfdom owner 1\n";
@@ -118,9 +119,15 @@ impl Owner {
     /// `None` if the file is missing, unreadable, damaged or of another version.
     pub(super) fn read(directory: &Path) -> Option<Self> {
         let file = open_read_only(&directory.join(OWNER_FILE)).ok()?;
-        let mut text = String::new();
-        file.take(FILE_MAX).read_to_string(&mut text).ok()?;
-        Self::decode(&text)
+        let mut content = Vec::new();
+        file.take(FILE_MAX).read_to_end(&mut content).ok()?;
+        let text = decode(&content).text;
+
+        // A copy in text mode changes the ends of the lines, and this file exists to notice copies.
+        Self::decode(&text).or_else(|| {
+            let lines = text.split(['\r', '\n']).map(str::trim_end).filter(|line| !line.is_empty());
+            Self::decode(&Vec::from_iter(lines).join("\n"))
+        })
     }
 
     pub(super) fn encode(&self) -> String {
