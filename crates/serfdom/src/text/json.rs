@@ -20,6 +20,10 @@ pub fn describe(text: &str, error: &serde_json::Error) -> String {
 
 /// Why the parser has rejected this text, with the remedy. `None` if the text has none of the usual mistakes.
 pub fn cause(text: &str, error: &serde_json::Error) -> Option<&'static str> {
+    if error.is_data() && error.to_string().contains(", expected u64") {
+        return Some("write a whole number there, without quotes, a sign or a point");
+    }
+
     let parsed: usize = text.split_inclusive('\n').take(error.line().max(1)).map(str::len).sum();
     other_format(text).or_else(|| first_mistake(&text[..parsed]))
 }

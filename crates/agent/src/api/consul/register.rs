@@ -191,7 +191,10 @@ async fn reload(cx: Context) -> ApiResult<()> {
 fn parse(body: &[u8]) -> ApiResult<Value> {
     let text = serfdom::text::decode(body).text;
     Value::deserialize(&mut Deserializer::from_str(&text)).map_err(|error| {
-        bad_request(format!("the body is not valid JSON: {}", printable(&error.to_string())))
+        bad_request(format!(
+            "the body is not valid JSON: {}",
+            printable(&serfdom::text::json::describe(&text, &error))
+        ))
     })
 }
 

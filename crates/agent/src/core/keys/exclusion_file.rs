@@ -8,6 +8,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use serfdom::text::json::describe;
 use tokio::task::spawn_blocking;
 
 use crate::support::files::{self, FileError};
@@ -51,8 +52,8 @@ pub(crate) struct ReadError {
 pub(crate) enum Unusable {
     #[error(transparent)]
     File(FileError),
-    #[error("{}", printable(&.0.to_string()))]
-    Json(serde_json::Error),
+    #[error("{}", printable(.0))]
+    Json(String),
     #[error("the file has format {0}, and this version reads format {FORMAT}")]
     Format(u32),
     #[error("the field `exclusion` is missing")]
@@ -107,7 +108,8 @@ impl ExclusionFile {
 }
 
 fn decode(text: &str) -> Result<Exclusion, Unusable> {
-    let stored: Stored = serde_json::from_str(text).map_err(Unusable::Json)?;
+    let stored: Stored =
+        serde_json::from_str(text).map_err(|error| Unusable::Json(describe(text, &error)))?;
     if stored.format != FORMAT {
         return Err(Unusable::Format(stored.format));
     }
