@@ -102,6 +102,17 @@ pub fn ip(host: &str) -> Result<Option<IpAddr>, InvalidIpv4> {
     }
 }
 
+/// Parses `IP` or `[IP]`. Returns `None` for a name, and for an address with a port or a zone.
+///
+/// # Errors
+/// Those of [`ip`].
+pub fn ip_without_port(text: &str) -> Result<Option<IpAddr>, InvalidIpv4> {
+    match HostPort::parse(text) {
+        Ok(HostPort { host, port: None }) => host::parse(host),
+        _ => Ok(None),
+    }
+}
+
 /// Whether a text begins with a scheme, such as `http://`.
 pub fn is_url(text: &str) -> bool {
     text.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/'))

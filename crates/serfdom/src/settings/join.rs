@@ -20,7 +20,7 @@ pub(super) fn retry(config: &mut Config, value: &Value) -> Result<(), ValueError
 /// As in the agent, an interval of zero leaves the default.
 pub(super) fn retry_interval(config: &mut Config, value: &Value) -> Result<(), ValueError> {
     let text = value.as_str().ok_or_else(|| ValueError::unexpected("a duration", value))?;
-    let interval: GoDuration = text.trim().parse()?;
+    let interval: GoDuration = text.parse()?;
     if interval.as_nanos() != 0 {
         config.join.retry_interval = interval.to_std();
     }

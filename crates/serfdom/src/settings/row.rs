@@ -198,6 +198,12 @@ impl Row {
         if self.is_verbatim || cleaned.is_empty() { written } else { cleaned }
     }
 
+    /// The entries in an item of a [`ValueType::List`], separated as in a variable. A blank item stays invalid.
+    pub fn entries<'a>(&self, item: &'a str) -> Vec<&'a str> {
+        let words: Vec<_> = variable::words(clean(item)).collect();
+        if self.is_verbatim || words.is_empty() { vec![item] } else { words }
+    }
+
     /// The name of the variable, without the prefix `SERF_`.
     pub fn variable_name(&self) -> String {
         self.key.to_ascii_uppercase().replace('.', "_")

@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::error::{InvalidValue, ValueError};
 use super::row::{Effect, Row};
 use super::setting::{SETTINGS, Setting};
+use super::value_type::ValueType;
 use super::{removed, table};
 use crate::config::Config;
 
@@ -112,11 +113,19 @@ impl Settings {
     /// Validates a value, and stores it as it is written in a file, unless it leaves the default.
     pub(super) fn add(&mut self, row: &Row, place: &str, mut value: Value) -> Result<(), ValueError> {
         let mut config = Config::lan("");
+        match &mut value {
+            Value::String(written) => *written = row.text(written).to_owned(),
+            Value::Array(items)
+                if row.value_type == ValueType::List && items.iter().all(Value::is_string) =>
+            {
+                let entries = items.iter().filter_map(Value::as_str).flat_map(|item| row.entries(item));
+                *items = entries.map(Value::from).collect();
+            }
+            _ => {}
+        }
+
         match row.effect {
             Effect::Field(field) => {
-                if let Value::String(written) = &mut value {
-                    *written = row.text(written).to_owned();
-                }
                 if field.is_unset(&value, row.rules()) {
                     return Ok(());
                 }
