@@ -5,6 +5,9 @@
 
 #![forbid(unsafe_code)]
 
+// The files of `containers` import one trait from the agent.
+extern crate self as serfdom_agent;
+
 mod containers;
 mod filter;
 mod hcl;
@@ -17,6 +20,8 @@ mod trust;
 
 #[path = "../../crates/proto/tests/proto/serf/any_file.rs"]
 mod any_file;
+#[path = "../../crates/agent/src/support/trees.rs"]
+mod command_line;
 #[path = "../../crates/proto/tests/proto/serf/arbitrary.rs"]
 mod conversation;
 #[allow(dead_code, reason = "the tests of the simulator use more of it")]
