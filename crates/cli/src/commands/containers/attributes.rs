@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use serfdom::text::variable;
 use serfdom_client::remote::services::{CheckSettings, ServiceSettings};
 
 use super::label::{Label, Reason, Result};
@@ -93,17 +94,11 @@ fn check(
     Ok(Some(check))
 }
 
-/// Splits at each comma that does not follow a backslash.
+/// A list as in a variable. As in registrator, a comma after a backslash is part of its tag.
 fn split_tags(text: &str) -> Vec<String> {
-    let mut tags = Vec::<String>::new();
-    for piece in text.split(',') {
-        match tags.last_mut().filter(|last| last.ends_with('\\')) {
-            Some(last) => {
-                last.pop();
-                last.extend([",", piece]);
-            }
-            None => tags.push(piece.to_owned()),
-        }
-    }
-    tags.iter().map(|tag| tag.trim().to_owned()).filter(|tag| !tag.is_empty()).collect()
+    // This code point is reserved for the internal use of programs.
+    const KEPT_COMMA: &str = "\u{ffff}";
+
+    let text = text.replace("\\,", KEPT_COMMA);
+    variable::items(&text).map(|tag| tag.replace(KEPT_COMMA, ",")).collect()
 }

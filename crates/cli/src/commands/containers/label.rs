@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use serfdom::text::{clean, variable};
 use serfdom_client::remote::services::GoDuration;
 
 use super::container::{Labels, Port};
@@ -59,7 +60,9 @@ pub(super) struct Label<'a> {
 
 pub(super) fn with_prefix<'a>(labels: &'a Labels, prefix: &'static str) -> impl Iterator<Item = Label<'a>> {
     let selected = labels.iter().filter(move |(key, _)| key.starts_with(prefix));
-    selected.map(|(key, value)| Label { key, value: value.trim() })
+    // A list of labels in a file of Compose keeps quotes. Those in a label of Traefik can be part of its value.
+    let read = if prefix == SERVICE { clean } else { str::trim };
+    selected.map(move |(key, value)| Label { key, value: read(value) })
 }
 
 impl Label<'_> {
@@ -78,7 +81,7 @@ impl Label<'_> {
     }
 
     pub(super) fn is_off(self) -> bool {
-        ["", "0", "false"].iter().any(|word| self.value.eq_ignore_ascii_case(word))
+        self.value.is_empty() || variable::boolean(clean(self.value)) == Some(false)
     }
 
     /// Splits `SERVICE_80_NAME` into 80 and `name`.

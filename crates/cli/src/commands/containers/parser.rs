@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use serfdom::address::ip_without_port;
 use serfdom_agent::command_line::CollectTree;
 use serfdom_client::remote::services::ServiceSettings;
 
@@ -173,8 +174,9 @@ impl<'a> Parser<'a> {
 
     fn address(&self, port: Port) -> Result<Option<IpAddr>> {
         let Some(label) = self.label(port, "address") else { return Ok(None) };
-        match label.value.parse::<IpAddr>() {
-            Ok(address) if !address.is_unspecified() => Ok(Some(address)),
+        match ip_without_port(label.value) {
+            Ok(Some(address)) if !address.is_unspecified() => Ok(Some(address)),
+            Err(error) => Err(label.error(Reason::Rejected(error.to_string()))),
             _ => Err(label.expected("the IP address of the service, without a port")),
         }
     }

@@ -67,6 +67,24 @@ fn labels_select_names_and_ports() {
 }
 
 #[test]
+fn labels_have_the_forms_of_variables() {
+    let services =
+        |label: &str| parsed(&format!("SERVICE_CHECK_HTTPS=/\nSERVICE_{label}"), ONE).expect(label).services;
+    for (written, plain) in [
+        ("IGNORE=no", "IGNORE=false"),
+        ("CHECK_TLS_SKIP_VERIFY=Off", "CHECK_TLS_SKIP_VERIFY=false"),
+        ("CHECK_TCP=\"false\"", "CHECK_TCP=false"),
+        ("CHECK_INTERVAL='2s'", "CHECK_INTERVAL=2s"),
+        ("ADDRESS=[10.0.0.9]", "ADDRESS=10.0.0.9"),
+        ("TAGS=\"a, b\"", "TAGS=a,b"),
+        (r#"TAGS=["a", "b"]"#, "TAGS=a,b"),
+    ] {
+        assert_eq!(services(written), services(plain), "{written}");
+    }
+    assert!(parsed("SERVICE_ADDRESS=10.0.0.010", ONE).expect_err("octal").contains("no leading zeros"));
+}
+
+#[test]
 fn endpoint_is_one_that_other_machines_reach() {
     for (ports, node, wanted) in [
         ("80=:::1 80=0.0.0.0:2", "10.0.0.1", " 10.0.0.1:2"),
