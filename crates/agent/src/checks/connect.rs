@@ -9,6 +9,8 @@ use serfdom_client::{AddressError, resolve_host_port};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
+use super::target::is_ambiguous;
+
 /// Time after which the next address is tried while an earlier one is still silent. curl has the same value.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(200);
 /// Time limit for the lookup of a name below `localhost`. It suffices for `/etc/hosts`, but not for a silent
@@ -37,10 +39,12 @@ pub(super) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     }
 }
 
-/// The addresses for `HOST:PORT`. Like curl, a check accepts short forms of IPv4 such as `0` and `127.1`.
+/// The addresses for `HOST:PORT`. The C library reads the short forms of IPv4.
 pub(super) async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
     match resolve_host_port(address).await {
-        Err(AddressError::Ipv4(_)) => lookup_host(address).await.map(Vec::from_iter),
+        Err(AddressError::Ipv4(error)) if !is_ambiguous(&error) => {
+            lookup_host(address).await.map(Vec::from_iter)
+        }
         resolved => resolved.map_err(io::Error::other),
     }
 }

@@ -13,6 +13,7 @@ mod response;
 pub(crate) mod service;
 pub(crate) mod settings;
 pub(crate) mod state;
+pub(crate) mod target;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tls;

@@ -49,6 +49,15 @@ async fn silent_server_passes_tcp_check_and_fails_http_check() {
     assert_eq!(http.attempt().await.into_result(), Err("timed out after 50ms".into()));
 }
 
+/// A stored registration and a check in Consul's format can have such an address.
+#[tokio::test]
+async fn address_with_an_octal_number_fails_without_a_connection() {
+    for kind in ["tcp", "http", "grpc"] {
+        let error = check(json!({kind: "127.0.0.010:1"})).attempt().await.into_result().expect_err(kind);
+        assert!(error.contains("no leading zeros"), "{error}");
+    }
+}
+
 #[tokio::test]
 async fn failed_command_reports_its_output_on_one_line() {
     let result = check(json!({"run": "echo disk; echo full >&2; exit 3"})).attempt().await.into_result();

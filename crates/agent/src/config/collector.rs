@@ -5,9 +5,9 @@ use std::fmt::Display;
 use serde_json::Value;
 
 use super::diagnostic::{Diagnostic, Fault, Kind, Location};
-use super::normalize;
 use super::validate::ValueError;
 use super::values::Values;
+use super::{keys, normalize};
 
 /// The values and diagnostics so far. An error does not end the work, so that one run finds all errors.
 #[derive(Default)]
@@ -31,7 +31,7 @@ impl Collector {
         !self.diagnostics.iter().any(Diagnostic::is_file_error)
     }
 
-    /// Adds a normalized value; see [`Values::insert`]. Warns of characters in it that do not show.
+    /// Adds a normalized value; see [`Values::insert`]. Warns of its doubtful parts.
     pub(super) fn insert(
         &mut self,
         key: &str,
@@ -44,6 +44,14 @@ impl Collector {
             && let Some(location) = locations.first()
         {
             self.report_at(Kind::Warning, location, key, text);
+        }
+
+        if let (Some(shape), Value::Array(items)) = (keys::shape(key), value) {
+            for (item, location) in items.iter().zip(locations.iter().cycle()) {
+                if let Some(text) = shape.warning(item) {
+                    self.report_at(Kind::Warning, location, key, text);
+                }
+            }
         }
         Ok(())
     }
@@ -91,6 +99,10 @@ impl Collector {
     /// Adds a diagnostic about a value that is being read. Its key may have been set at another location.
     pub(super) fn report_at(&mut self, kind: Kind, location: &Location, key: &str, text: impl Display) {
         self.diagnostics.push(Diagnostic::new(kind, Some(location.clone()), key, text, ""));
+    }
+
+    pub(super) fn push(&mut self, diagnostic: Diagnostic) {
+        self.diagnostics.push(diagnostic);
     }
 
     /// Adds a diagnostic about a file or a variable that concerns no single key.

@@ -3,6 +3,8 @@
 use serde_json::Value;
 use serfdom::settings_table::{self as table, Owner, Row, ValueType};
 
+use super::item::Shape;
+
 /// The row of a key, which has the case of the table.
 pub(super) fn row(key: &str) -> Option<&'static Row> {
     table::find(key).filter(|row| row.key == key)
@@ -13,9 +15,9 @@ pub(super) fn all() -> impl Iterator<Item = &'static str> {
     table::rows().map(|row| row.key)
 }
 
-/// Whether each item of the key's list may have several addresses.
-pub(super) fn has_addresses(key: &str) -> bool {
-    row(key).is_some_and(|row| row.value_type == ValueType::Addresses)
+/// The shape of the objects in the key's list.
+pub(super) fn shape(key: &str) -> Option<Shape> {
+    Shape::of(row(key)?.value_type)
 }
 
 /// The default of a row as it is written in a file.

@@ -1,9 +1,10 @@
 //! Brings the values of all sources into one form, and finds those that probably differ from what was meant.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use serfdom::settings_table as table;
-use serfdom::text::{self, is_invisible};
+use serfdom::text;
 
+use super::doubts::hidden_part;
 use super::keys;
 use super::validate::{ValueError, accepts};
 
@@ -19,11 +20,11 @@ pub(super) fn normalize(key: &str, mut value: Value) -> Result<Value, ValueError
         Value::Array(items) => {
             let takes_text = accepts(key, &json!([""]));
             for item in items {
-                match item {
-                    Value::Object(members) => *members = object(std::mem::take(members))?,
-                    // As in HashiCorp's Serf, `null` is an empty text in lists and in tags.
-                    Value::Null if takes_text => *item = json!(""),
-                    _ => {}
+                // As in HashiCorp's Serf, `null` is an empty text in lists and in tags.
+                if item.is_null() && takes_text {
+                    *item = json!("");
+                } else if let Some(shape) = keys::shape(key) {
+                    shape.normalize(item)?;
                 }
             }
         }
@@ -31,30 +32,6 @@ pub(super) fn normalize(key: &str, mut value: Value) -> Result<Value, ValueError
         _ => {}
     }
     Ok(value)
-}
-
-/// Normalizes an item of a list, such as a check. The keys of its objects are data, so they keep their case.
-fn object(members: Map<String, Value>) -> Result<Map<String, Value>, ValueError> {
-    let mut normalized = Map::new();
-    for (written, value) in members {
-        let key = written.to_ascii_lowercase();
-        if normalized.insert(key.clone(), value).is_some() {
-            return Err(ValueError::SameKey(key));
-        }
-    }
-    remove_nulls(&mut normalized);
-
-    // The checks of a service have the same form as those of the node.
-    let checks = normalized.get_mut("checks").and_then(Value::as_array_mut);
-    for check in checks.into_iter().flatten().filter_map(Value::as_object_mut) {
-        *check = object(std::mem::take(check))?;
-    }
-    Ok(normalized)
-}
-
-fn remove_nulls(members: &mut Map<String, Value>) {
-    members.retain(|_, value| !value.is_null());
-    members.values_mut().filter_map(Value::as_object_mut).for_each(remove_nulls);
 }
 
 /// The warning for a valid value that has characters which do not show. It contains no secret.
@@ -67,25 +44,13 @@ pub(super) fn warning(key: &str, value: &Value) -> Option<String> {
     }
 
     let Value::Object(tags) = value else {
-        return Some(format!(
-            "the value of '{key}' {}, and is used as written",
-            hidden_part(value.as_str()?)?
-        ));
+        let problem = texts(value).into_iter().find_map(hidden_part)?;
+        return Some(format!("the value of '{key}' {problem}, and is used as written"));
     };
     tags.iter().find_map(|(name, tag)| {
         let problem = hidden_part(name).or_else(|| hidden_part(tag.as_str()?))?;
         Some(format!("the tag {name:?}: {tag} {problem}, and is used as written"))
     })
-}
-
-fn hidden_part(text: &str) -> Option<&'static str> {
-    if text.contains(is_invisible) {
-        Some("contains a line break, a non-breaking space or another invisible character")
-    } else if text.trim() != text {
-        Some("begins or ends with a space")
-    } else {
-        None
-    }
 }
 
 /// Whether a text has a Windows path such as `C:\temp`, in which JSON has turned `\t` into a tab.

@@ -6,6 +6,8 @@ use serfdom::duration::DurationError;
 use serfdom::settings_table::{Owner, Row, ValueType};
 
 use super::certificate::{CERT_FILE, KEY_FILE};
+use super::form::Form;
+use super::item::{InvalidItem, Shape};
 use super::keys;
 use super::value_type::is_empty;
 use crate::seeds::{entries_of, shown};
@@ -20,12 +22,22 @@ pub(super) enum ValueError {
     /// The library has rejected the value, or the key.
     #[error(transparent)]
     Library(InvalidValue),
-    /// An object in the value has this key twice.
-    #[error("{0:?} in another case is the same key; remove one of them")]
-    SameKey(String),
+    #[error(transparent)]
+    Item(#[from] InvalidItem),
     /// It omits the value, which may be a private key.
     #[error("the value is PEM text, not a path; save it in a file, and set the path of that file")]
     PemText,
+}
+
+impl ValueError {
+    /// How to write a value for the key. Empty if the error has its own remedy.
+    pub(super) fn remedy(&self, key: &str) -> &'static str {
+        let form = keys::row(key).and_then(|row| Form::of(row.value_type));
+        match (self, form) {
+            (Self::Type(_) | Self::Duration(_), Some(form)) => form.remedy(),
+            _ => "",
+        }
+    }
 }
 
 /// Validates a value. Returns whether it sets the key: an empty text, and most zeros, leave the default.
@@ -56,6 +68,10 @@ fn validate_type(row: &Row, value: &Value) -> Result<bool, ValueError> {
         _ if row.value_type == ValueType::Tokens => without_texts(value),
         _ => value.clone(),
     };
+
+    if let (Some(shape), Value::Array(items)) = (Shape::of(row.value_type), &without_secrets) {
+        items.iter().try_for_each(|item| shape.validate(item))?;
+    }
 
     let is_meant_as_zero = row.zero_is_value && value != "";
     Ok(!is_empty(row.value_type, without_secrets)? || is_meant_as_zero)

@@ -44,7 +44,7 @@ impl Values {
         locations: &[Location],
     ) -> Result<(), ValueError> {
         let is_set = validate(key, value)?;
-        let (value, locations) = split_addresses(key, value, locations);
+        let (value, locations) = split_entries(key, value, locations);
         if is_set && let Some(location) = locations.first() {
             self.note_overrides(key, &value, location);
         }
@@ -143,20 +143,23 @@ impl Values {
     }
 }
 
-/// Gives each address of a join list its own item. Returns one location for each item of a list, or one for the value.
-fn split_addresses(key: &str, value: &Value, locations: &[Location]) -> (Value, Vec<Location>) {
+/// Gives each entry of a list of texts its own item. Returns one location for each item of a list, or one for the value.
+fn split_entries(key: &str, value: &Value, locations: &[Location]) -> (Value, Vec<Location>) {
     let Value::Array(items) = value else {
         return (value.clone(), locations.iter().take(1).cloned().collect());
     };
-    let has_addresses = keys::has_addresses(key);
+    let row = keys::row(key);
     let mut split: Vec<(Value, Location)> = Vec::new();
     for (item, location) in items.iter().zip(locations.iter().cycle()) {
-        match item {
-            Value::String(text) if has_addresses => {
-                split.extend(entries_of(text).into_iter().map(|address| (address.into(), location.clone())));
+        let entries = match (row, item) {
+            (Some(row), Value::String(text)) if row.value_type == ValueType::Addresses => entries_of(text),
+            (Some(row), Value::String(text)) if row.value_type == ValueType::List => row.entries(text),
+            _ => {
+                split.push((item.clone(), location.clone()));
+                continue;
             }
-            _ => split.push((item.clone(), location.clone())),
-        }
+        };
+        split.extend(entries.into_iter().map(|entry| (entry.into(), location.clone())));
     }
     let (items, locations) = split.into_iter().unzip();
     (Value::Array(items), locations)

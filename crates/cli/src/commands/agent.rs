@@ -142,7 +142,7 @@ fn sources(flags: &Flags) -> Result<Sources> {
     let given = |name| flags.given_text(name).filter(|text| !text.is_empty());
     let tags = parse_tags(flags.list(&["tag"]))?;
     for text in ["retry-interval", "broadcast-timeout"].into_iter().filter_map(given) {
-        text.parse::<GoDuration>().map_err(failed("Error"))?;
+        serfdom::text::clean(&text).parse::<GoDuration>().map_err(failed("Error"))?;
     }
     let mut sources = config_sources(flags);
     if !flags.is_on("config-env") {

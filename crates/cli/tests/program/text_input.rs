@@ -7,6 +7,7 @@ use serfdom_testing::Directory;
 
 use crate::agents::{Agent, KEYS, Program};
 use crate::harness::host::converge;
+use crate::harness::http::{get, write};
 use crate::harness::in_process::InProcess;
 
 const TOKEN: &str = "s3cretTokenValue1234";
@@ -144,6 +145,7 @@ fn error_names_what_json_does_not_allow() {
     }
     let ring = format!("[\"{}\",\n]", KEYS[0]);
     expect(check(&[("ring", ring.as_bytes())], &[], &["-keyring-file=ring"]), 1, "trailing comma");
+    expect(check(&[], &[], &["-retry-interval='5 s'"]), 1, r#"in duration "5 s""#);
     expect(check_variable("SERF_CHECKS", "[{'name': 'a'}]"), 1, "single quotes");
     let key = format!("# production\n{}\n", KEYS[0]);
     expect(check(&[("key", key.as_bytes())], &[], &["-encrypt-file=key"]), 1, "comment");
@@ -288,4 +290,63 @@ fn template_in_utf16_gives_the_same_result() {
     std::fs::write(&path, utf16("Zürich {{ members()[0].name }}\n")).expect("a file");
     let out = agent.cli("render", &[&path.display().to_string()]);
     assert_eq!(String::from_utf8_lossy(&out.stdout), "Zürich rendering\n");
+}
+
+/// Whether a configuration, a variable, the command and HTTP accept a service, each with its message.
+fn read_everywhere(agent: &InProcess, service: &str) -> [(bool, String); 4] {
+    let document = format!(r#"{{"services": [{service}]}}"#);
+    let path = agent.path("web.json");
+    std::fs::write(&path, &document).expect("a file");
+
+    let file = check_file(&document);
+    let variable = check_variable("SERF_SERVICES", &format!("[{service}]"));
+    let command = agent.cli("services", &["register", &path.display().to_string()]);
+    let reply = write(&agent.http(), "PUT /v1/local/services/web", &document);
+    [
+        (file.0 == 0, file.1),
+        (variable.0 == 0, variable.1),
+        (
+            command.status.success(),
+            String::from_utf8_lossy(&[command.stdout, command.stderr].concat()).into(),
+        ),
+        (reply.status == 200, if reply.status == 200 { reply.body } else { reply.error() }),
+    ]
+}
+
+#[test]
+fn service_is_read_by_the_same_rules_everywhere() {
+    let (agent, http) = InProcess::with_http("a", json!({}));
+    for (keys, is_valid, wanted) in [
+        (r#""checks": [{"ttl": 5}]"#, false, "checks[0]: 'ttl' is 5; set a duration"),
+        (r#""checks": [{"falls": "2"}]"#, false, r#"'falls' is "2"; set a whole number"#),
+        (r#""checks": [{"tcp": "127.0.0.010:80"}]"#, false, "no leading zeros"),
+        (r#""tags": "a,b""#, false, r#"'tags' is "a,b"; set a list"#),
+        (r#""Port": 81"#, false, "is the same key"),
+        (r#""port": 81"#, true, "duplicate key 'port'"),
+        (r#""meta": {"a": "b "}"#, true, "ends with a space"),
+        (r#""Address": " [::1]", "tags": null, "weight": 2.0, "Checks": [{"TTL": "1h "}]"#, true, "web"),
+    ] {
+        for (is_accepted, message) in
+            read_everywhere(&agent, &format!(r#"{{"name": "web", "port": 80, {keys}}}"#))
+        {
+            assert!(is_accepted == is_valid && message.contains(wanted), "{keys}: {message}");
+        }
+    }
+
+    let instance = &get(&http, "/v1/services/web").json()[0];
+    assert_eq!((&instance["addr"], &instance["weight"]), (&json!("::1"), &json!(2)), "{instance}");
+}
+
+#[test]
+fn copy_of_a_data_directory_is_noticed_with_other_line_ends() {
+    let owner = include_str!("../../../../compatibility/formats/owner-1.txt");
+    for (content, line) in [
+        (owner.replace('\n', " \r\n"), "is a copy of the data directory of another node"),
+        (String::new(), "owner is damaged"),
+    ] {
+        let mut agent = Agent::new(Program::Ours, "copy", &["-data-dir=."]);
+        agent.write("owner", &content);
+        agent.start(&[]);
+        agent.wait_log(line);
+    }
 }

@@ -12,13 +12,14 @@ use axum_extra::extract::Query;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serfdom::Tags;
-use serfdom::text::{self, json::describe};
+use serfdom::text::{self, Decoded, json::describe};
 use utoipa::{IntoParams, ToSchema};
 
 use super::connection::Context;
 use super::error::{ApiError, ApiResult, bad_request, forbidden, unavailable};
 use super::parameters::NoParameters;
 use crate::config::ServiceSettings;
+use crate::config::service_file::{self, Definition};
 use crate::core::Core;
 use crate::core::local::error::{RegistryError, TagsError};
 use crate::core::local::replies::Changed;
@@ -65,11 +66,27 @@ async fn register_service(
     _: Query<NoParameters>,
     body: Bytes,
 ) -> ApiResult<Json<Registration>> {
-    let settings = with_id(parse(&body)?, id)?;
+    let Definition { settings, mut warnings, .. } = parse_service(&body)?;
+    let settings = with_id(settings, id)?;
     cx.access().require_registration(settings.effective_id(), &settings.name).map_err(forbidden)?;
 
     let registered = cx.access().local().register(settings).await.map_err(registry_error)?;
-    Ok(Json(Registration { id: registered.id, warning: registered.warning }))
+    warnings.extend(registered.warning);
+
+    let warning = if warnings.is_empty() { None } else { Some(warnings.join("; ")) };
+    Ok(Json(Registration { id: registered.id, warning }))
+}
+
+fn parse_service(body: &[u8]) -> ApiResult<Definition> {
+    let body = text_of(body)?;
+    let services = service_file::decode(&body.text);
+    let services = services.map_err(|error| bad_request(format!("invalid body: line {error}")))?;
+
+    let Ok([mut service]) = <[_; 1]>::try_from(services) else {
+        return Err(bad_request("the body has several services; send one request for each"));
+    };
+    service.warnings.extend(body.warning().map(str::to_owned));
+    Ok(service)
 }
 
 /// Gives a service the ID of its path.
@@ -263,12 +280,17 @@ async fn apply_tags(cx: &Context, delete: Vec<String>, set: Tags) -> ApiResult<O
     }
 }
 
-/// Reads a body of JSON. It may come from a file in any of the usual encodings.
-fn parse<T: DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
-    let text = text::decode(body).text;
-    if text.trim().is_empty() {
+/// A body may come from a file in any of the usual encodings.
+fn text_of(body: &[u8]) -> ApiResult<Decoded> {
+    let decoded = text::decode(body);
+    if decoded.text.trim().is_empty() {
         return Err(bad_request("the body is empty; send a JSON object"));
     }
+    Ok(decoded)
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
+    let text = text_of(body)?.text;
     serde_json::from_str(&text)
         .map_err(|error| bad_request(format!("invalid body: {}", describe(&text, &error))))
 }

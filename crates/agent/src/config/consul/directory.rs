@@ -15,9 +15,12 @@ use super::definition::ConsulService;
 use super::document::{Document, Malformed, has_suffix};
 use super::json::{self, Rejection, Remark, Unsupported};
 use super::unused::{Defined, files_below};
+use crate::checks::dialect::Dialect;
 use crate::checks::service::Origin;
+use crate::checks::target;
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Kind, Location};
+use crate::config::doubts::hidden_warning;
 use crate::support::files::{self, FileError};
 use crate::support::text::logged_name;
 use crate::support::trees::CollectTree;
@@ -164,6 +167,11 @@ impl Reader<'_> {
                 self.defined.services.insert(sidecar);
             }
         }
+        if let Some(warning) =
+            [&service.name, &service.address].into_iter().find_map(|text| hidden_warning(text))
+        {
+            warn(self.collector, &location, warning);
+        }
         for check in mem::take(&mut service.checks) {
             self.add_check(location.clone(), Some(service.id.clone()), check);
         }
@@ -197,6 +205,13 @@ impl Reader<'_> {
     }
 
     fn add_check(&mut self, location: Location, service: Option<String>, check: ConsulCheck) {
+        let ConsulCheck { http, tcp, udp, grpc, h2ping, .. } = &check;
+        for (key, text) in [("http", http), ("tcp", tcp), ("udp", udp), ("grpc", grpc), ("h2ping", h2ping)] {
+            if let Some(warning) = target::warning(key, text, Dialect::Consul) {
+                warn(self.collector, &location, format!("'{key}': {warning}"));
+            }
+        }
+
         self.defined.checks.insert(check.id.clone());
         self.checks.push((location, OwnedCheck { service, check }));
     }

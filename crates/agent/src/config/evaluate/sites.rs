@@ -46,12 +46,10 @@ fn failover(collector: &mut Collector, own_site: Option<&str>) -> Vec<String> {
 
     // One list can serve all sites, so it may include the own one.
     let mut sites = Vec::new();
-    for (index, item) in items.iter().enumerate() {
-        for name in item.split(',').map(|name| name.trim().to_owned()) {
-            let is_valid = validate_name(collector, &format!("site_failover[{index}]"), "site", &name);
-            if is_valid && own_site != Some(name.as_str()) && !sites.contains(&name) {
-                sites.push(name);
-            }
+    for (index, name) in items.into_iter().enumerate() {
+        let is_valid = validate_name(collector, &format!("site_failover[{index}]"), "site", &name);
+        if is_valid && own_site != Some(name.as_str()) && !sites.contains(&name) {
+            sites.push(name);
         }
     }
     sites

@@ -4,12 +4,15 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use serfdom::address::COMMAND_PREFIX;
 use serfdom::settings_table::{self as table, Row, ValueType, Variable, VariableError};
 use serfdom::text::json::describe;
 use serfdom::text::{self, SecretError, variable};
 
+use super::handlers;
 use crate::config::collector::Collector;
-use crate::config::diagnostic::{Kind, Location};
+use crate::config::diagnostic::{Diagnostic, Kind, Location};
+use crate::config::members::duplicate_warning;
 use crate::config::normalize::normalize;
 use crate::config::validate::{ValueError, accepts};
 use crate::support::files::{self, FileError};
@@ -51,7 +54,12 @@ pub(super) fn read(collector: &mut Collector, name: &OsStr, value: &OsStr) {
 
     if let Err(error) = insert(collector, variable, value, &location) {
         let text = format!("Invalid environment variable: {error}");
-        collector.report_at(Kind::Value, &location, variable.row.key, text);
+        let remedy = match &error {
+            Error::Value(error) => error.remedy(variable.row.key),
+            Error::Text(VariableError::Tag(_)) => r#"write role=web,ports="80,443", with each quote closed"#,
+            _ => "",
+        };
+        collector.push(Diagnostic::new(Kind::Value, Some(location), variable.row.key, text, remedy));
     }
 }
 
@@ -131,10 +139,7 @@ fn read_secret(path: &Path) -> Result<Value, Error> {
 fn decode(row: &Row, written: &str) -> Result<Value, VariableError> {
     let text = row.variable_text(written);
     match row.value_type {
-        // A command may contain commas, and begin with a bracket.
-        ValueType::Handlers if !text.starts_with("[\"") && !text.starts_with("[{") => {
-            Ok(serde_json::from_str(text).map_or_else(|_| json!([handler(written)]), Value::Array))
-        }
+        ValueType::Handlers => handlers::decode(written),
         ValueType::Number => as_in_a_file(text),
         ValueType::Duration if !accepts(row.key, &json!(text)) => as_in_a_file(text),
         _ => match row.parse_variable(text) {
@@ -153,13 +158,6 @@ fn as_in_a_file(text: &str) -> Result<Value, VariableError> {
     }
 }
 
-/// An event handler. Quotes around a command without a filter stay, because they may be meant for the shell.
-fn handler(written: &str) -> &str {
-    let unquoted = text::clean(written);
-    let has_filter = unquoted.split_once('=').is_some_and(|(filter, _)| !filter.contains([' ', '/', '\\']));
-    if has_filter { unquoted } else { text::trim(written) }
-}
-
 /// The warning for a text with two plausible meanings.
 fn ambiguity_warning(row: &Row, written: &str) -> Option<String> {
     let text = row.variable_text(written);
@@ -170,11 +168,19 @@ fn ambiguity_warning(row: &Row, written: &str) -> Option<String> {
     }
 
     match row.value_type {
-        ValueType::Tags => variable::tags_warning(text),
-        ValueType::Handlers if handler(written) != text && text.contains(' ') && !variable::is_json(text) => {
-            let problem = "the shell takes the text in quotes as the name of one program";
-            Some(format!("{problem}; remove them if it has arguments"))
+        // systemd and Docker keep a comment at the end of a line.
+        ValueType::Text | ValueType::List | ValueType::Addresses
+            if text.contains(" #") && !text.contains(COMMAND_PREFIX) =>
+        {
+            Some("the text after '#' is part of the value; a comment needs a line of its own".into())
         }
+        ValueType::Text => None,
+        // The parser limits the depth, which the search for duplicates does not.
+        _ if variable::is_json(text) && serde_json::from_str::<Value>(text).is_ok() => {
+            duplicate_warning(text)
+        }
+        ValueType::Tags => variable::tags_warning(text),
+        ValueType::Handlers => handlers::quotes_warning(written),
         _ => None,
     }
 }
@@ -265,7 +271,7 @@ mod tests {
             load(&sources(&variables), HostNames::Skip).to_string(),
             "SERF_NODE: warning: unknown environment variable; did you mean SERF_NODE_NAME?\n\
              SERF_REPLAY_ON_JOIN: 'replay_on_join': Invalid environment variable: invalid type: string \"ja\", \
-             expected a boolean\nConfiguration is not valid: 1 problem\n"
+             expected a boolean; set true or false, without quotes\nConfiguration is not valid: 1 problem\n"
         );
     }
 }

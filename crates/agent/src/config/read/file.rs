@@ -12,7 +12,7 @@ use serfdom::text::json::cause;
 use serfdom::text::{self, Encoding};
 
 use crate::config::collector::Collector;
-use crate::config::diagnostic::{Kind, Location};
+use crate::config::diagnostic::{Diagnostic, Kind, Location};
 use crate::config::keys;
 use crate::config::members::{self, Member};
 use crate::config::normalize::normalize;
@@ -158,13 +158,11 @@ impl Decoder<'_> {
         let locations: Vec<_> = parts.iter().map(|part| self.locate(part)).collect();
 
         if let Err(error) = self.collector.insert(key, &value, &locations) {
-            return match invalid_item(key, &value) {
-                Some(item) => {
-                    let part = parts.get(item.part).unwrap_or(&raw);
-                    self.reject(part, &format!("{key}[{}]", item.name), error);
-                }
-                None => self.reject(raw, key, error),
+            let (part, name) = match invalid_item(key, &value) {
+                Some(item) => (*parts.get(item.part).unwrap_or(&raw), format!("{key}[{}]", item.name)),
+                None => (raw, key.to_owned()),
             };
+            return self.reject_with_remedy(part, &name, &error, error.remedy(key));
         }
 
         if let Some(text) = members::duplicate_warning(raw.get())
@@ -180,9 +178,13 @@ impl Decoder<'_> {
     }
 
     fn reject(&mut self, part: &RawValue, key: &str, text: impl Display) {
+        self.reject_with_remedy(part, key, text, "");
+    }
+
+    fn reject_with_remedy(&mut self, part: &RawValue, key: &str, text: impl Display, remedy: &str) {
         self.errors += 1;
         let location = self.locate(part);
-        self.collector.report_at(Kind::Decode, &location, key, text);
+        self.collector.push(Diagnostic::new(Kind::Decode, Some(location), key, text, remedy));
     }
 
     fn locate(&mut self, part: &RawValue) -> Location {

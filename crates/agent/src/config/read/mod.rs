@@ -3,6 +3,7 @@
 mod directory;
 mod environment;
 mod file;
+mod handlers;
 
 use serde_json::Value;
 
