@@ -1,6 +1,6 @@
 //! Registers services from a file, or one from flags.
 
-use serfdom_agent::remote::services::{Definition, parse, validate};
+use serfdom_agent::remote::services::{Definition, parse};
 use serfdom_client::remote::services::{self, ServiceSettings};
 
 use super::*;
@@ -70,6 +70,10 @@ fn of_file(path: &str) -> Result<Vec<Request>> {
     }
 
     let definitions = parse(&file.text).map_err(|error| format!("Error in {name}:{error}"))?;
+    for Definition { line, warnings, .. } in &definitions {
+        warnings.iter().for_each(|warning| info::warn(&format!("{name}:{line}: {warning}")));
+    }
+
     let request = |Definition { line, settings, .. }| Request {
         settings,
         context: format!("Error registering the service in {name}:{line}"),
@@ -95,9 +99,10 @@ fn of_flags(flags: &Flags) -> Result<Request> {
     }
 
     let context = "Error registering the service";
-    let settings = serde_json::from_value(service).map_err(|error| escape_control(error.to_string()));
-    let settings = settings.map_err(failed(context))?;
-    validate(&settings).map_err(failed(context))?;
+    let definitions = parse(&service.to_string()).map_err(|error| error.reason);
+    let Definition { settings, warnings, .. } = definitions.map_err(failed(context))?.remove(0);
+
+    warnings.iter().for_each(|warning| info::warn(warning));
     Ok(Request { settings, context: context.to_owned() })
 }
 
