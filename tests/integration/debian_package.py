@@ -67,13 +67,17 @@ def fresh_installation_is_local_and_purge_keeps_only_edits(node, peer):
     node.run("apt purge -y serfdom; grep web-0 /etc/serf/agent.json")
 
 
-def checks_see_other_processes_and_can_compile_code(node, _peer):
+def drop_in_lets_checks_see_processes_and_compile_code(node, _peer):
     node.run(INSTALL)
     # mmap of x86-64, for memory that is writable and executable. Java and Node.js do not start without it.
     commands = {"process": "pgrep -x nginx", "compiler": "perl -e 'exit(syscall(9, 0, 4096, 7, 0x22, -1, 0) == -1)'"}
     services = [{"name": name, "port": 80, "checks": [{"run": command, "every": "1s"}]} for name, command in commands.items()]
     node.write("/etc/serf/checks.json", {"services": services}, "644")
     node.run("systemctl reload serf")
+    node.expect("(serf services process; serf services compiler) | grep -c 'exit status 1'", "2")
+
+    section = node.run("cat /usr/share/doc/serfdom/README.Debian").split("## Restrictions of checks")[1]
+    node.run(section.split("```")[1].removeprefix("sh"))
     node.expect("(serf services process; serf services compiler) | grep -c passing", "2")
 
 
@@ -165,7 +169,7 @@ def main():
     with image_and_network(__doc__) as package:
         tests = [upgrade_from_debian_keeps_cluster_and_permissions, fresh_installation_is_local_and_purge_keeps_only_edits,
                  upgrade_with_dpkg_keeps_user_and_flags_of_a_drop_in, disabled_service_stays_disabled,
-                 restart_completes_a_running_handler_and_keeps_the_drain, checks_see_other_processes_and_can_compile_code]
+                 restart_completes_a_running_handler_and_keeps_the_drain, drop_in_lets_checks_see_processes_and_compile_code]
         with ThreadPoolExecutor(len(tests)) as pool:
             print(*pool.map(lambda test: run_test(test, package), tests), sep="\n")
 
