@@ -15,7 +15,7 @@ from harness import HASHICORP, TIMEOUT, get, isolate, run, start, statuses, unti
 def archive_joins_from_empty_directory(archive):
     machine = archive.name.removeprefix("serfdom-linux-").removesuffix(".tar.gz")
     run(f"mkdir {machine} && tar -xzf {archive} -C {machine} --strip-components=1")
-    run(f"cd {machine} && ls man/serf-agent.1 completions/serf.bash serf.service LICENSES.txt *.cdx.json")
+    run(f"cd {machine} && ls man/serf-agent.1 completions/serf.bash serf.service serf.rules.yml grafana-dashboard.json LICENSES.txt *.cdx.json")
     emulator = "" if machine == platform.machine() else f"/qemu-{machine}-static"
     if emulator:
         shutil.copy(f"/usr/bin{emulator}", machine)

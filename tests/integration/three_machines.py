@@ -20,8 +20,8 @@ from guide_reader import await_output, enter, follow, follow_block
 from guide_steps import NAMES, steps
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
-# In the order of the run.
-GUIDES = ["load-balancer", "deploys", "dns", "recipes", "containers", "two-sites"]
+# In the order of the run. Only canary needs another guide.
+GUIDES = ["load-balancer", "canary", "deploys", "dns", "recipes", "containers", "alerts", "two-sites"]
 GUIDES_NOT_RUN = {"kubernetes": "its cluster consists of pods, and has its own test"}
 # The beginning of each block, and the reason.
 BLOCKS_NOT_RUN = {
@@ -137,6 +137,8 @@ def main():
     arguments = parser.parse_args()
     if unknown := set(arguments.guide) - set(GUIDES):
         parser.error(f"unknown guide {', '.join(unknown)}; choose from {', '.join(GUIDES)}")
+    if "canary" in arguments.guide and "load-balancer" not in arguments.guide:
+        parser.error("canary continues load-balancer; name that guide before it")
 
     pages = read_pages()
     print(f"ok {len(pages)} pages have {sum(map(len, pages.values()))} steps", flush=True)
