@@ -160,10 +160,7 @@ pub struct Rest {
 pub fn rest(sim: &mut Sim, time: Duration) -> Rest {
     // Without packet loss, because retransmitted data would be counted twice.
     let loss = std::mem::take(&mut sim.network.link.loss);
-    let (before, join, until) = (sim.traffic.stream_bytes, sim.join(0, 1), sim.now() + 60 * SECOND);
-    let is_joined = |event| matches!(event, Event::Done { id, .. } if id == join);
-    while sim.advance(until).is_some_and(|(_, event)| !is_joined(event)) {}
-    let push_pull_bytes = sim.traffic.stream_bytes - before;
+    let push_pull_bytes = sim.measure_join(0, 1, sim.now() + 60 * SECOND);
     sim.network.link.loss = loss;
     // The gossip that the push/pull causes ends in this time.
     sim.run(10 * SECOND);
@@ -171,16 +168,23 @@ pub fn rest(sim: &mut Sim, time: Duration) -> Rest {
     let counters = |sim: &Sim| {
         let sum = |counter: fn(&Stats) -> u64| sim.nodes().map(|node| counter(node.gossip().stats())).sum();
         let push_pulls = sum(|stats| stats.push_pull_time.count());
-        [sim.traffic.datagrams, sim.traffic.bytes, push_pulls, sum(|stats| stats.failed_probes)]
+        [
+            sim.traffic.datagrams,
+            sim.traffic.bytes,
+            sim.traffic.stream_bytes,
+            push_pulls,
+            sum(|stats| stats.failed_probes),
+        ]
     };
     let (before, until, mut reports) = (counters(sim), sim.now() + time, Vec::new());
     while let Some((_, event)) = sim.advance(until) {
         reports.extend(members(&event, MemberEventKind::Failed).cloned());
     }
     let after = counters(sim);
-    let [datagrams, bytes, push_pulls, failed_probes] = std::array::from_fn(|i| after[i] - before[i]);
+    let [datagrams, bytes, stream_bytes, push_pulls, failed_probes] =
+        std::array::from_fn(|i| after[i] - before[i]);
     // Push/pulls are unevenly distributed, and a short run may have any number of them. So the rate excludes them.
-    let bytes = bytes.saturating_sub(push_pulls * push_pull_bytes);
+    let bytes = bytes - stream_bytes.min(push_pulls * push_pull_bytes);
     let rate = |count: u64| count as f64 / time.as_secs_f64() / sim.node_count() as f64;
     let [datagrams, bytes] = [datagrams, bytes].map(rate);
     let (failure_reports, reported_members) = (reports.len(), BTreeSet::from_iter(reports).len());

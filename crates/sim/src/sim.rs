@@ -433,6 +433,17 @@ impl Sim {
         self.command(at, |id| Command::Join { id, peers, ignore_old: false })
     }
 
+    /// Runs a join to its end, but not beyond `until`. Returns the bytes of the largest connection in that time,
+    /// which is a push/pull. Probes and comparisons of state use further connections.
+    pub(crate) fn measure_join(&mut self, at: NodeIndex, to: NodeIndex, until: Instant) -> u64 {
+        self.testbed.take_largest_connection();
+        let join = self.join(at, to);
+
+        let is_joined = |event| matches!(event, Event::Done { id, .. } if id == join);
+        while self.advance(until).is_some_and(|(_, event)| !is_joined(event)) {}
+        self.testbed.take_largest_connection()
+    }
+
     /// Delivers a message to a node at once. It is lost if the node is down or stalled. A stream is reset
     /// after the last byte, so the node cannot reply.
     pub fn inject(&mut self, at: NodeIndex, message: RawMessage) {

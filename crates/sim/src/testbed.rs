@@ -320,6 +320,11 @@ impl<M: Machine + Debug> Testbed<M> {
         self.streams.connections()
     }
 
+    /// The bytes of the largest connection since the last call, both directions together, headers included.
+    pub(crate) fn take_largest_connection(&mut self) -> u64 {
+        self.streams.take_largest()
+    }
+
     /// A hash that is equal for two runs only if the same messages were delivered to the same hosts at the
     /// same times.
     pub fn digest(&self) -> u64 {

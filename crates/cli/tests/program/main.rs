@@ -43,6 +43,7 @@ mod service_discovery;
 mod service_files;
 mod service_registry;
 mod services;
+mod simulate;
 mod sites;
 mod startup;
 mod status;

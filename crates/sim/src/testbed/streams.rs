@@ -31,6 +31,8 @@ pub(super) struct Streams {
     dial_count: u64,
     /// One entry for each host.
     sockets: Vec<Sockets>,
+    /// The most bytes that one connection has carried.
+    largest: u64,
 }
 
 /// The streams of one host.
@@ -59,6 +61,8 @@ struct End {
     last_arrival: Instant,
     /// Writes that were not reported to the machine as written.
     unreported_writes: u32,
+    /// The bytes that this end has sent, headers included.
+    sent: u64,
 }
 
 /// An item that an end has yet to send.
@@ -88,6 +92,7 @@ impl End {
             retry: RETRY_DIAL,
             last_arrival: Instant::ZERO,
             unreported_writes: 0,
+            sent: 0,
         }
     }
 
@@ -104,6 +109,10 @@ impl Streams {
     /// Number of connections, including half-open ones.
     pub(super) fn connections(&self) -> usize {
         self.ends.len() / 2
+    }
+
+    pub(super) fn take_largest(&mut self) -> u64 {
+        mem::take(&mut self.largest)
     }
 
     /// The host of an end. `None` if the connection is gone.
@@ -254,8 +263,8 @@ impl Streams {
 
     /// Sends the unsent items until a packet is lost.
     fn transmit(&mut self, medium: &mut Medium, from: EndId) {
-        let peer = self.ends[&from.opposite()].host;
-        let end = self.end(from);
+        let End { host: peer, sent: received, .. } = self.ends[&from.opposite()];
+        let end = self.ends.get_mut(&from).expect("both ends exist");
         let link = medium.network.link(end.host, peer);
 
         while let Some(Unsent { item, packets }) = end.unsent.pop_front() {
@@ -269,6 +278,9 @@ impl Streams {
             }
 
             let size = payload_len(&item) + packet_count(&item) * HEADERS;
+            end.sent += size as u64;
+            self.largest = self.largest.max(end.sent + received);
+
             let arrival = medium.send_stream_packets(end.host, &link, size);
             end.retry = RETRY_FIRST;
             end.last_arrival = end.last_arrival.max(arrival);
