@@ -75,6 +75,7 @@ pub mod command_line {
     pub use crate::remote::template_reporter::TemplateReporter;
     pub use crate::support::json::{to_string_line, to_string_pretty};
     pub use crate::support::platform::{SignalKind, listen_for};
+    pub use crate::support::shell::export_rpc_addr;
     pub use crate::support::text::nearest;
     pub use crate::support::trees::{CollectTree, Tree};
 }

@@ -10,7 +10,7 @@ use serfdom_agent::config::duration::GoDuration;
 use serfdom_client::Text;
 
 /// The remedy for an argument that was taken for a flag.
-pub(crate) const DASH_HINT: &str = "Write -- before a key or a value that begins with '-'.";
+pub(crate) const DASH_HINT: &str = "Write -- before the arguments if one of them begins with '-'.";
 
 /// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -42,6 +42,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
         &[
             ("query", "Run a handler on members, and collect the responses"),
             ("event", "Send an event, without responses"),
+            ("once", "Run a job of all crontabs on only one member"),
             ("kv", "Read and write shared values"),
         ],
     ),

@@ -8,6 +8,7 @@ pub(crate) mod catalog;
 pub(crate) mod data_dir;
 pub(crate) mod health;
 pub(crate) mod info;
+pub(crate) mod jobs;
 pub(crate) mod join;
 pub(crate) mod keys;
 pub(crate) mod leave;

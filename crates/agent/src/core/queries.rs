@@ -1,5 +1,6 @@
 //! The queries that clients send.
 
+pub(crate) mod majority;
 pub(crate) mod results;
 
 use serfdom::proto::serf::INTERNAL_PREFIX;

@@ -221,8 +221,9 @@ impl Conditions {
                 return None;
             }
         }
-        let is_handled =
-            |tags: &Tags, key: &[u8]| self.is_subject(tags) && is_chosen(local, &candidates, key);
+        let is_handled = |tags: &Tags, key: &[u8]| {
+            self.is_subject(tags) && choose(&candidates, key).is_none_or(|chosen| chosen == local)
+        };
 
         let key = match &**event {
             Event::Member(MemberEvent { kind, members }) => {
@@ -249,12 +250,9 @@ fn event_key(name: &Name, ltime: u64) -> Vec<u8> {
 
 /// Rendezvous hashing (Thaler and Ravishankar, 1996): the candidate with the highest hash of key and name is chosen.
 /// Nodes that disagree about other candidates still choose the same one.
-fn is_chosen(local: &str, candidates: &[&str], key: &[u8]) -> bool {
-    let score = |name: &str| stable_hash(&[key, name.as_bytes()]);
-    let own_score = score(local);
-
+pub(crate) fn choose<'a>(candidates: &[&'a str], key: &[u8]) -> Option<&'a str> {
     // The name decides between equal scores.
-    candidates.iter().all(|&name| (score(name), name) <= (own_score, local))
+    candidates.iter().copied().max_by_key(|&name| (stable_hash(&[key, name.as_bytes()]), name))
 }
 
 #[cfg(test)]

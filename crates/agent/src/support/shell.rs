@@ -26,7 +26,7 @@ static RPC_ADDR: OnceLock<String> = OnceLock::new();
 /// Passes the address of the process's agent to all later scripts. Only the first call has an effect.
 ///
 /// `SERF_RPC_ADDR` stays as it is: with two agents on a machine, the scripts of one may rely on reaching the other.
-pub(crate) fn export_rpc_addr(address: String) {
+pub fn export_rpc_addr(address: String) {
     let _ = RPC_ADDR.set(address);
 }
 

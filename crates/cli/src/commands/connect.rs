@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::sync::OnceLock;
 
 use serfdom::text::variable;
+use serfdom_agent::command_line::export_rpc_addr;
 use serfdom_client::DialError;
 use tokio::sync::OnceCell;
 
@@ -18,7 +19,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The socket of an agent that runs as a service. The systemd unit creates its directory.
 const SERVICE_SOCKET: &str = "unix:/run/serf/rpc.sock";
 /// An agent passes its address to its scripts in this variable.
-const PARENT_VARIABLE: &str = "SERFDOM_RPC_ADDR";
+pub(super) const PARENT_VARIABLE: &str = "SERFDOM_RPC_ADDR";
 
 /// The address of the first connection. Later ones use no other, so a command never changes its agent.
 static FOUND_ADDRESS: OnceLock<String> = OnceLock::new();
@@ -76,6 +77,7 @@ pub(super) async fn dial(flags: &Flags) -> Result<Result<Client, Error>> {
         }
     }
 
+    export_rpc_addr(address.clone());
     FOUND_ADDRESS.get_or_init(|| address);
     Ok(connection)
 }

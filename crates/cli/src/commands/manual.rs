@@ -142,9 +142,9 @@ Common to all commands:
 
 - **Flags** are written as `-name=value` or `-name value`, with one dash or two. Switches are written as `-name` or
   `-name=false`. Repeat a flag to give a list. Flags end at `--`, or at the first other argument. Only
-  `checks`, `doctor`, `drain`, `history`, `invite`, `kv`, `render`, `revoke`, `services`, `token` and `trust` also take flags after arguments.
+  `checks`, `doctor`, `drain`, `history`, `invite`, `kv`, `once`, `render`, `revoke`, `services`, `token` and `trust` also take flags after arguments.
 - **Results and errors** go to standard output, as in HashiCorp's Serf. Flag errors and notes go to standard error. So do the
-  errors of `containers`, `inventory`, `kv` and `render`, of a rotation of `keys`, and of a `query` with `-results` or `-at-a-time`. With
+  errors of `containers`, `inventory`, `kv`, `once` and `render`, of a rotation of `keys`, and of a `query` with `-results` or `-at-a-time`. With
   `-errors-stderr` or `SERF_ERRORS_STDERR=1`, all errors go to standard error. The exit code is 0 for success, 1 for
   failure, and 127 for an unknown command.
 - **`-format=json`** prints the result as a JSON document. If the agent is not reached or rejects the request, the error is

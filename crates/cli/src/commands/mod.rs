@@ -25,6 +25,7 @@ mod maintenance;
 mod manual;
 mod members;
 mod monitor;
+mod once;
 mod query;
 mod reachability;
 mod render;
@@ -79,6 +80,7 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &manual::COMMAND,
     &members::COMMAND,
     &monitor::COMMAND,
+    &once::COMMAND,
     &query::COMMAND,
     &reachability::COMMAND,
     &render::COMMAND,

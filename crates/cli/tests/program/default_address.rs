@@ -93,7 +93,9 @@ fn handlers_checks_and_templates_find_their_own_agent() {
         }' >config.json
         start service unix:/run/serf/rpc.sock
         start own unix:own.sock -config-file=config.json
-        for file in handler check then; do poll grep -x own $file; done
+        $SERF render -rpc-addr=unix:$PWD/own.sock -once -to=copy -then='sh report render' template >/dev/null
+        $SERF once -rpc-addr=unix:$PWD/own.sock job -- sh report job
+        for file in handler check then render job; do poll grep -x own $file; done
         cat handler check then | grep -v Error | uniq"#;
     let Some(output) = isolated(script) else { return };
 

@@ -31,6 +31,7 @@ mod lost_sites;
 mod members;
 mod mixed_clusters;
 mod monitor;
+mod once;
 mod output_formats;
 mod process;
 mod query_results;

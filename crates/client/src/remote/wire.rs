@@ -2,6 +2,7 @@
 //!
 //! [`CALL_STATUS`](crate::message::CALL_STATUS) describes how a call travels. A released name or body never changes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,8 @@ pub mod name {
     pub const HEALTH_MEMBER: &str = "health-member";
     pub const HEALTH_PROBLEMS: &str = "health-problems";
     pub const HEALTH_COMPLETE_PROBLEMS: &str = "health-complete-problems";
+
+    pub const JOBS_CHOOSE: &str = "jobs-choose";
 
     pub const KEYS_ROTATE: &str = "keys-rotate";
     pub const KEYS_WAIT: &str = "keys-wait";
@@ -113,6 +116,25 @@ pub struct MemberWeight {
     pub service: String,
     /// `None` for the weight of its definition.
     pub weight: Option<u16>,
+}
+
+/// The body of [`name::JOBS_CHOOSE`].
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct JobRequest {
+    pub name: String,
+    /// The tags of the candidates.
+    pub tags: BTreeMap<String, String>,
+    /// The minimum size of the majority.
+    pub majority: usize,
+}
+
+/// The result of [`name::JOBS_CHOOSE`].
+#[derive(Debug, Deserialize, Serialize)]
+pub struct JobChoice {
+    pub member: String,
+    /// Whether that is the agent's own node. It has then confirmed its majority.
+    pub is_local: bool,
 }
 
 /// The body of [`name::KEYS_WAIT`].

@@ -93,6 +93,7 @@ fn check_agent_call(access: &Access, call: &AgentCall) -> Result<(), RegistryErr
         | AgentCall::Problems
         | AgentCall::CompleteProblems
         | AgentCall::MemberStatus(_)
+        | AgentCall::ChooseForJob(_)
         | AgentCall::MemberVersions
         | AgentCall::ListServices(_)
         | AgentCall::ListInstances(_)

@@ -2,7 +2,6 @@
 //! event on its standard input. Its output is logged, and answers a query. Reading events never waits for a script.
 
 mod input;
-mod majority;
 mod process;
 mod scheduler;
 mod values;
@@ -21,13 +20,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::input::{HandlerEvent, LocalNode};
-use self::majority::confirm_majority;
 use self::process::{KEPT_MAX, ScriptRun};
 use self::scheduler::{Scheduler, Subject};
 pub(crate) use self::values::HandledValues;
 use self::values::{ValueWatches, ValuesEvent};
 use crate::core::Core;
 use crate::core::catalog::LiveCatalog;
+use crate::core::queries::majority::confirm_majority;
 use crate::core::queries::results::{PendingResult, Results};
 use crate::model::events::VALUES_KIND;
 use crate::model::handlers::{EventHandler, EventHandlers};

@@ -6,9 +6,9 @@ use serfdom_client::remote::keys::Options;
 use serfdom_client::remote::services::{Selection, ServiceSettings};
 use serfdom_client::remote::values::Change;
 use serfdom_client::remote::wire::{
-    CopiesRequest, Drain, KeyRequest, MaintenanceCall, MemberCall, MemberDrain, MemberWeight, NextRequest,
-    OpenRequest, PrefixRequest, Report, RestartRequest, RevertRequest, WaitRequest, WatchRequest,
-    WriteRequest, name,
+    CopiesRequest, Drain, JobRequest, KeyRequest, MaintenanceCall, MemberCall, MemberDrain, MemberWeight,
+    NextRequest, OpenRequest, PrefixRequest, Report, RestartRequest, RevertRequest, WaitRequest,
+    WatchRequest, WriteRequest, name,
 };
 
 use crate::api::call::{InvalidCall, decode};
@@ -35,6 +35,8 @@ pub(in crate::api::rpc) enum AgentCall {
     MemberHealth(Option<String>),
     Problems,
     CompleteProblems,
+
+    ChooseForJob(JobRequest),
 
     RotateKey(Options),
     WaitForRotation(WaitRequest),
@@ -98,6 +100,8 @@ impl Call {
             name::HEALTH_MEMBER => Self::Agent(AgentCall::MemberHealth(decode(body)?)),
             name::HEALTH_PROBLEMS => Self::Agent(AgentCall::Problems),
             name::HEALTH_COMPLETE_PROBLEMS => Self::Agent(AgentCall::CompleteProblems),
+
+            name::JOBS_CHOOSE => Self::Agent(AgentCall::ChooseForJob(decode(body)?)),
 
             name::KEYS_ROTATE => Self::Agent(AgentCall::RotateKey(decode(body)?)),
             name::KEYS_WAIT => Self::Agent(AgentCall::WaitForRotation(decode(body)?)),

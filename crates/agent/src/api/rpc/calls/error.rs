@@ -4,6 +4,7 @@ use tokio::task::JoinError;
 
 use crate::core::catalog::Incomplete;
 use crate::core::health::NoHealth;
+use crate::core::jobs::NoChoice;
 use crate::core::keys::rotation::RotationError;
 use crate::core::local::error::RegistryError;
 use crate::core::values::error::ValueError;
@@ -21,6 +22,8 @@ pub(in crate::api::rpc) enum CallFailure {
     IncompleteServices(Incomplete),
     #[error(transparent)]
     NoHealth(#[from] NoHealth),
+    #[error(transparent)]
+    NoChoice(#[from] NoChoice),
     #[error(transparent)]
     Rotation(#[from] RotationError),
     #[error(transparent)]

@@ -1,4 +1,4 @@
-//! The condition `majority` of an event handler.
+//! The condition `majority` of an event handler, and of `serf once`.
 //!
 //! The member list alone is not enough. A node that is cut off detects failures one by one, and still lists most
 //! members as alive when it reports the first. So the members must also answer a ping.
@@ -10,9 +10,9 @@ use serfdom::{Query, QueryReply, Serf, Status};
 use crate::core::queries::PING;
 use crate::model::catalog::{AWAITS_JOIN, Catalog};
 
-/// Why a handler does not run.
+/// Why a handler or a job does not run.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NoMajority {
+pub(crate) enum NoMajority {
     #[error("{AWAITS_JOIN}")]
     AwaitsJoin,
     #[error("too few members are alive: found {found}, need {needed}")]
@@ -24,7 +24,7 @@ pub(super) enum NoMajority {
 }
 
 /// Confirms that more than half of the alive and failed members answer a ping, and at least `min`.
-pub(super) async fn confirm_majority(
+pub(crate) async fn confirm_majority(
     serf: Serf,
     catalog: Arc<Catalog>,
     min: usize,

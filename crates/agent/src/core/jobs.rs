@@ -1,0 +1,48 @@
+//! The member that runs a job of `serf once`: the conditions `one_of` and `majority`, with a name in place of an event.
+
+use serfdom_client::remote::wire::{JobChoice, JobRequest};
+
+use super::Core;
+use super::queries::majority::{NoMajority, confirm_majority};
+use crate::model::catalog::AWAITS_JOIN;
+use crate::model::handlers::choose;
+use crate::model::selector::Selector;
+
+/// Why a job may run on no member.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoChoice {
+    #[error("{AWAITS_JOIN}; run `serf doctor`")]
+    AwaitsJoin,
+    #[error("no available member matches '{0}'; `serf members` shows tags, drains and failing checks")]
+    NoCandidate(Selector),
+    #[error("the chosen member '{0}' does not answer; find out whether it has run the job")]
+    Unreachable(String),
+    #[error("this member is chosen, but has no majority: {0}; `serf status` names the missing members")]
+    NoMajority(#[from] NoMajority),
+}
+
+impl Core {
+    /// The choice depends on no clock, so members that ask at different times agree.
+    pub(crate) async fn choose_for_job(&self, job: JobRequest) -> Result<JobChoice, NoChoice> {
+        self.catalog().settled().await;
+        let catalog = self.catalog().listed();
+        if catalog.awaits_join() {
+            return Err(NoChoice::AwaitsJoin);
+        }
+
+        let selector = Selector(job.tags);
+        let candidates: Vec<_> = catalog.available(&selector).map(|node| node.name.as_str()).collect();
+        let Some(member) = choose(&candidates, job.name.as_bytes()).map(str::to_owned) else {
+            return Err(NoChoice::NoCandidate(selector));
+        };
+
+        // Only the chosen member pings, or a job would cost one ack for each pair of members.
+        let is_local = member == catalog.local_name();
+        if is_local {
+            confirm_majority(self.node().clone(), catalog, job.majority).await?;
+        } else if catalog.nodes().any(|node| node.name == member && node.outage.is_some()) {
+            return Err(NoChoice::Unreachable(member));
+        }
+        Ok(JobChoice { member, is_local })
+    }
+}

@@ -1,0 +1,155 @@
+//! `serf once`: runs a job on one of the members that start it.
+
+use std::io::{self, ErrorKind};
+use std::process;
+
+use serfdom_agent::catalog::Selector;
+use serfdom_client::remote::wire::{JobChoice, JobRequest, UNKNOWN_CALL, name};
+use serfdom_client::remote::{CallError, call};
+
+use super::*;
+
+pub(crate) const COMMAND: Command = Command {
+    name: "once",
+    synopsis: "Run a job on only one member",
+    usage: "[options] NAME -- PROGRAM [ARGUMENT...]",
+    about: "Run PROGRAM only if this member is chosen for the job NAME, and a majority of the cluster answers it. Put \
+        the same line into the crontab of every member that -where selects: a member without it can be chosen too.\n\
+        This is no lock. If a member joins, fails or is drained at that moment, the job can run twice, or not at all. \
+        Nothing prevents an overlap with an earlier run, and no run is repeated. Use it for jobs that tolerate that.\n\
+        The choice is a hash of NAME and the available members, so it stays the same while they do. A member that is \
+        drained, has failed or has a failing node check is not chosen.",
+    flags: &[
+        Flag::list("where", "KEY=VALUE")
+            .help("Choose only among members whose tag KEY has exactly this value. The value * matches any."),
+        Flag::integer("majority").help(
+            "Require answers from at least N members, besides more than half of all alive and failed ones. Set it \
+             for a cluster of a fixed size: agents forget failed members after a day, and may at a restart.",
+        ),
+        Flag::switch("dry").help("Print the name of the chosen member, and run nothing. PROGRAM is optional."),
+    ],
+    has_trailing_flags: true,
+    handles_data: true,
+    output: "On the chosen member, input, output, signals and the exit code are those of PROGRAM. No shell reads its \
+        arguments.\n\
+        The other members print nothing, except on a terminal, and exit with 0. So a command after && runs on all \
+        members: put all steps into PROGRAM.",
+    failure: "The agent was not reached or has not joined its cluster, no member is available, or the chosen one does \
+        not answer or has no majority. Standard error has the reason.",
+    other_codes: &[(NOT_STARTED, "PROGRAM cannot be started."), (NOT_FOUND, "PROGRAM does not exist.")],
+    examples: &[
+        ("serf once backup -- /usr/local/bin/backup --full", "Run a backup on one member."),
+        ("serf once -where role=db -majority=3 vacuum -- vacuumdb --all", "Choose a database in a cluster of five."),
+        ("serf once -dry backup", "Print the member that would run the backup."),
+    ],
+    run,
+    ..Command::PLAIN
+};
+
+// The exit codes of a shell.
+const NOT_STARTED: u8 = 126;
+const NOT_FOUND: u8 = 127;
+
+/// Longest wait for the choice. It covers an agent that has just started, and the ping of a large cluster.
+const CHOICE_TIMEOUT: Duration = Duration::from_secs(180);
+const TOO_OLD: &str =
+    "the agent cannot choose a member; upgrade it to this version of Serfdom, and restart it";
+
+fn run(flags: &Flags, out: &mut Output) -> Result {
+    let job = job(flags)?;
+    let choice = block_on(async {
+        let choice = timeout(CHOICE_TIMEOUT, choose(flags, &job)).await;
+        choice
+            .map_err(|_| not_run(&job, &format!("the agent has not responded within {CHOICE_TIMEOUT:?}")))?
+    })?;
+
+    let member = escape_control(&choice.member);
+    if flags.is_on("dry") {
+        out.line(member);
+        Ok(())
+    } else if choice.is_local {
+        run_program(flags)
+    } else {
+        note(&format!("{member} is chosen, so the job does not run here."));
+        Ok(())
+    }
+}
+
+fn job(flags: &Flags) -> Result<JobRequest> {
+    // Without `--`, a forgotten name would make the first argument the program.
+    let name = match &flags.arguments[..] {
+        [name] if flags.is_on("dry") => name.to_string(),
+        [name, _, ..] if flags.is_literal(1) && !flags.is_literal(0) => name.to_string(),
+        _ => String::new(),
+    };
+    if name.is_empty() {
+        return Err(Failure::Usage(
+            "Write a name, --, and a program, as in: serf once backup -- /bin/backup".into(),
+        ));
+    }
+
+    let selector = match &flags.list(&["where"])[..] {
+        [] => Selector::default(),
+        tags => tags.join(",").parse::<Selector>().map_err(failed("Error"))?,
+    };
+
+    let majority = flags.integer("majority");
+    let majority = usize::try_from(majority).map_err(|_| {
+        format!("Error: -majority is {majority}; write a number of members, such as 3 for five")
+    })?;
+    Ok(JobRequest { name, tags: selector.0, majority })
+}
+
+async fn choose(flags: &Flags, job: &JobRequest) -> Result<JobChoice> {
+    // A restart of the agent closes its connections, while its peers still choose it. The next agent has its socket.
+    let mut result = request_choice(&connect(flags).await?, job).await;
+    if matches!(&result, Err(CallError::Client(error)) if !matches!(error, Error::Agent(_))) {
+        result = request_choice(&reconnect(flags).await?, job).await;
+    }
+
+    result.map_err(|error| {
+        let reason = error.to_string();
+        let is_too_old = matches!(error, CallError::Unsupported) || reason.starts_with(UNKNOWN_CALL);
+        not_run(job, if is_too_old { TOO_OLD } else { &reason })
+    })
+}
+
+async fn request_choice(agent: &Client, job: &JobRequest) -> Result<JobChoice, CallError> {
+    call(agent, name::JOBS_CHOOSE, job).await
+}
+
+fn not_run(job: &JobRequest, reason: &str) -> Failure {
+    escape_control(format!("Error: the job '{}' does not run here: {reason}", job.name)).into()
+}
+
+fn run_program(flags: &Flags) -> Result {
+    // The words after `--`, in the encoding of the system.
+    let mut words = std::env::args_os();
+    let position = words.len() - flags.arguments[1..].len();
+    let program = words.nth(position).unwrap_or_default();
+
+    let mut command = process::Command::new(program);
+    command.args(words).env(connect::PARENT_VARIABLE, connect::agent_address(flags));
+    let error = replace_process(command);
+
+    let (program, reason) = (quote(flags.arguments[1].as_bytes()), os_error(&error));
+    error_line(&format!(
+        "Error: cannot start {program}: {reason}; write the full path of an executable file, or sh -c 'COMMANDS'"
+    ));
+    Err(Failure::Exit(if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_STARTED }))
+}
+
+/// Returns only if the program cannot start.
+#[cfg(unix)]
+fn replace_process(mut command: process::Command) -> io::Error {
+    std::os::unix::process::CommandExt::exec(&mut command)
+}
+
+/// Windows cannot replace a process. Ctrl-C reaches both, because they share the console.
+#[cfg(not(unix))]
+fn replace_process(mut command: process::Command) -> io::Error {
+    match command.status() {
+        Ok(status) => process::exit(status.code().unwrap_or(1)),
+        Err(error) => error,
+    }
+}
