@@ -1,5 +1,8 @@
 //! The connection to the agent.
 
+#[cfg(target_os = "linux")]
+mod default_port;
+
 use std::io::ErrorKind;
 use std::sync::OnceLock;
 
@@ -65,21 +68,37 @@ pub(super) async fn dial(flags: &Flags) -> Result<Result<Client, Error>> {
     static TOKEN: OnceCell<Secret> = OnceCell::const_new();
     let token = TOKEN.get_or_try_init(async || token(flags)).await?;
 
-    let mut address = agent_address(flags);
-    let mut connection = authenticate(&address, token).await;
-
-    let may_search = FOUND_ADDRESS.get().is_none() && !flags.is_set("rpc-addr");
-    if may_search && matches!(connection, Err(Error::Dial(DialError::Connect { .. }))) {
-        let fallback = fallback_address();
-        let second = authenticate(&fallback, token).await;
-        if !second.as_ref().is_err_and(is_missing_socket) {
-            (address, connection) = (fallback, second);
-        }
-    }
+    let (address, connection) = if FOUND_ADDRESS.get().is_some() || flags.is_set("rpc-addr") {
+        (agent_address(flags), authenticate(&agent_address(flags), token).await)
+    } else {
+        search(flags.text("rpc-addr"), token).await
+    };
 
     export_rpc_addr(address.clone());
     FOUND_ADDRESS.get_or_init(|| address);
     Ok(connection)
+}
+
+/// Tries the default address and its fallback. Returns the address to which the result belongs.
+async fn search(default: String, token: &Secret) -> (String, Result<Client, Error>) {
+    let fallback = fallback_address();
+
+    #[cfg(target_os = "linux")]
+    if default_port::yields_to(&fallback) {
+        match authenticate(&fallback, token).await {
+            Err(Error::Dial(DialError::Unix { source, .. }))
+                if source.kind() == ErrorKind::PermissionDenied => {}
+            connection => return (fallback, connection),
+        }
+    }
+
+    let first = authenticate(&default, token).await;
+    if !matches!(first, Err(Error::Dial(DialError::Connect { .. }))) {
+        return (default, first);
+    }
+
+    let second = authenticate(&fallback, token).await;
+    if second.as_ref().is_err_and(is_missing_socket) { (default, first) } else { (fallback, second) }
 }
 
 /// The script of another agent never falls back to the service.

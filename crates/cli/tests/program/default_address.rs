@@ -19,7 +19,7 @@ exec 2>&1
 
 poll() { until "$@" >/dev/null 2>&1; do sleep 0.05; done; }
 start() {
-    $SERF agent -node=$1 -bind=127.0.0.1:0 -rpc-addr=$2 $3 >$1.log 2>&1 &
+    $AS_USER $SERF agent -node=$1 -bind=127.0.0.1:0 -rpc-addr=$2 $3 >$1.log 2>&1 &
     poll $SERF info -rpc-addr=$2
 }
 found() { $SERF members "$@" | cut -d' ' -f1; }
@@ -59,6 +59,23 @@ fn socket_of_the_service_follows_flag_variable_and_default_port() {
     let Some(output) = isolated(script) else { return };
 
     assert_eq!(output, "service\nError\nError\nother\n");
+}
+
+#[test]
+fn port_of_another_user_counts_only_without_the_socket_or_for_its_owner() {
+    // The capability lets that user start the program from any directory.
+    let script = "
+        AS_USER='setpriv --reuid=1 --inh-caps=+dac_override --ambient-caps=+dac_override'
+        start other 127.0.0.1:7373
+        found
+        AS_USER=
+        start service unix:/run/serf/rpc.sock
+        found
+        chown 1 /run/serf/rpc.sock
+        found";
+    let Some(output) = isolated(script) else { return };
+
+    assert_eq!(output, "other\nservice\nother\n");
 }
 
 #[test]
