@@ -47,7 +47,7 @@ def hostile_text_stays_text(page):
         ("", "#agent", ESCAPED),
         ("", ".problems .name", ESCAPED),
         ("", ".problems .detail", MARKUP),
-        ("services/web", "td:nth-child(5)", f"{MARKUP} note={MARKUP}"),
+        ("services/web", "td:nth-child(6)", f"{MARKUP} note={MARKUP}"),
         ("services/web", "td .detail", MARKUP),
         ("members", "td .cause", f"Member check {ESCAPED}"),
         ("members", "td .tag", f"{ESCAPED}={ESCAPED}"),
