@@ -26,10 +26,14 @@ groups:
           description: Run `serf history` for the cause. This alert ends after an hour, also if no instance returns.
 
       # Instances that leave also lower the total, so the rule compares with its recent maximum.
+      # Those with the weight 0 are not expected, and can be removed without an alert.
       - alert: SerfServiceShort
         expr: >-
           (min by (job, service) (serf_service_available_instances) > 0)
-          < clamp_min((max by (job, service) (max_over_time(serf_service_instances[1h])) > 1) / 2, 2)
+          < clamp_min((
+            max by (job, service) (max_over_time(serf_service_instances[1h]))
+            - max by (job, service) (max_over_time(serf_service_standby_instances[1h])) > 1
+          ) / 2, 2)
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -184,7 +188,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The file {{ $labels.file }} on {{ $labels.instance }} no longer follows the cluster.
-          description: The log of the agent has the reason.
+          description: Run `serf doctor` there for the reason.
 
       - alert: SerfHandlerTooSlow
         expr: increase(serf_dropped_total{queue="handler",reason="slow"}[10m]) > 0

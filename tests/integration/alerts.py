@@ -130,7 +130,7 @@ class Cluster(Job):
         self.await_metric("serf_values_confirmed", [1] * len(self.nodes))
         until(f"no alert in {self.name} before its fault", lambda: query(f'ALERTS{{job="{self.name}"}}'), [])
         self.case(self, *self.nodes)
-        print(f"ok: {self.case.__name__}: {' '.join(sorted(self.tested))}")
+        print(f"ok: {self.case.__name__}: {' '.join(sorted(self.tested)) or 'done'}")
 
 
 def instances_are_drained(cluster, node):
@@ -271,13 +271,18 @@ def checks_and_template_fail(cluster, node):
     settings = {"checks": [check], "services": [{**WEB, "checks": [check]}], "templates": [template]}
     write(f"{node.name}/agent.json", json.dumps(node.settings | settings))
     node.process.send_signal(signal.SIGHUP)
+    rendered = os.path.abspath("rendered")
+    start("render", f"{node.program} render -rpc-addr={node.ip}:7373 -to={rendered} {node.name}/number.j2")
+    until("the file of serf render", Path(rendered).exists)
     cluster.await_metric("serf_service_available_instances", [1])
 
     write(f"{node.name}/broken", "")
     node.send("PUT", "kv/number", "many")
     cluster.fires("SerfCheckFailing", instance=node.name, check="probe")
     cluster.fires("SerfServiceCheckFailing", instance=node.name, service_id="web")
-    cluster.fires("SerfTemplateFailing", instance=node.name)
+    for file in ["number", rendered]:
+        cluster.fires("SerfTemplateFailing", instance=node.name, file=file)
+    cluster.await_metric("serf_template_failing", [1, 1])
 
     Path(node.name, "broken").unlink()
     node.send("PUT", "kv/number", "2")
@@ -318,9 +323,12 @@ def limits_are_reached(cluster, node):
 
 
 def daily_work(cluster, first, second, third):
-    """A restart, a long drain, and then changes between any two scrapes, for longer than any rule waits."""
+    """A restart, a long drain, an idle blue instance, and changes between any two scrapes, for longer than any rule waits."""
     second.command("restart")
     third.send("PUT", "local/drain")
+    for color in ["blue", "green"]:
+        first.send("PUT", f"local/services/{color}", {"name": "shop", "port": 81, "tags": [color]})
+    first.command("services weight shop blue=0")
 
     end = time.monotonic() + 8 * 60 / SPEED
     ports = itertools.count(1000)

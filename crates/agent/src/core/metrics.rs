@@ -11,6 +11,7 @@ impl Core {
         let catalog = self.catalog.current().await;
 
         let mut cluster = ClusterView::of(&self.serf);
+        cluster.failing_files = self.template_failures.by_file().into_iter().map(|(file, _)| file).collect();
         for (member, outages) in self.history.flapping_members() {
             cluster.add_flapping(lossy(member.as_bytes()), outages);
         }

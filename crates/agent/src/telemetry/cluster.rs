@@ -27,6 +27,8 @@ pub(crate) struct ClusterView {
     pub(super) lost_sites: usize,
     /// The members that flap, each with its recent outages. The history limits their number.
     pub(super) flapping: Vec<(String, usize)>,
+    /// The files whose templates fail, also those of `serf render`. Each occurs once.
+    pub(crate) failing_files: Vec<String>,
     pub(super) services: Vec<ServiceCount>,
     /// The number of services with an instance, also beyond [`SERVICES_MAX`].
     pub(super) service_total: Option<usize>,
@@ -40,12 +42,14 @@ pub(super) struct ServiceCount {
     pub(super) name: String,
     pub(super) instances: usize,
     pub(super) available: usize,
+    /// The instances with the weight 0.
+    pub(super) standby: usize,
     /// The last request at which the service had an instance.
     seen: Instant,
 }
 
 impl ClusterView {
-    /// The view without its services and its flapping members.
+    /// The part of the view that the node has.
     pub(crate) fn of(serf: &Serf) -> Self {
         let mut view = Self { lost_sites: serf.lost_sites().len(), ..Self::default() };
 
@@ -82,15 +86,23 @@ impl ClusterView {
                     name: service.name.clone(),
                     instances: service.instances,
                     available: service.available,
+                    standby: 0,
                     seen: now,
                 });
+            }
+        }
+
+        for instance in instances.iter().filter(|instance| instance.service.listed_weight() == 0) {
+            let name = instance.service.lower_name();
+            if let Ok(at) = self.services.binary_search_by(|service| service.name.cmp(&name)) {
+                self.services[at].standby += 1;
             }
         }
 
         for service in previous {
             let is_gone = services.binary_search_by(|other| other.name.cmp(&service.name)).is_err();
             if is_gone && now - service.seen < RETENTION && self.services.len() < SERVICES_MAX {
-                self.services.push(ServiceCount { instances: 0, available: 0, ..service });
+                self.services.push(ServiceCount { instances: 0, available: 0, standby: 0, ..service });
             }
         }
     }

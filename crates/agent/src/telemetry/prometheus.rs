@@ -65,6 +65,8 @@ fn table(p: &mut Page, reading: &Reading, cluster: &ClusterView) {
         .by("service", cluster.services.iter().map(|service| (&service.name, service.instances)));
     p.gauge("serf_service_available_instances", "Instances of a service that service discovery publishes.")
         .by("service", cluster.services.iter().map(|service| (&service.name, service.available)));
+    p.gauge("serf_service_standby_instances", "Instances of a service that have the weight 0.")
+        .by("service", cluster.services.iter().map(|service| (&service.name, service.standby)));
 
     // Agreement
     p.gauge("serf_members_digest", "Equal on agents that list the same members as alive.")
@@ -121,7 +123,8 @@ fn table(p: &mut Page, reading: &Reading, cluster: &ClusterView) {
     p.counter("serf_service_check_failures_total", "Failed attempts, failure reports and expiries of a service's check.")
         .by_service_check(&agent.service_checks, |it| it.failures);
     p.gauge("serf_template_failing", "1 if the last update of a file failed, otherwise 0.")
-        .by("file", files(|it| it.is_failing.into()));
+        .by("file", files(|it| it.is_failing.into()).filter(|(file, _)| !cluster.failing_files.contains(file)));
+    p.by("file", cluster.failing_files.iter().map(|file| (file, 1)));
     p.counter("serf_template_failures_total", "Failed updates of a file.").by("file", files(|it| it.failures));
     p.counter("serf_template_updates_total", "Successful updates that changed a file.")
         .by("file", files(|it| it.updates));
