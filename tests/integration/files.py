@@ -216,6 +216,17 @@ def failed_sync_confirms_no_change():
         assert [service["name"] for service in json.loads(command("services", "-format=json"))] == ["large", "logged"]
 
 
+def failed_sync_of_the_admin_key_gives_no_invitation():
+    directory = Path("admin").resolve()
+    directory.mkdir()
+    tracer = f"strace -f -o /dev/null -P {directory} -e trace=fsync -e inject=fsync:error=EIO"
+
+    result = subprocess.run(f"{tracer} ./serf trust init -new -admin-key=admin/key a".split(), capture_output=True, text=True)
+
+    assert result.returncode == 1 and "input/output error" in result.stderr.lower(), result.stderr
+    assert not result.stdout and not list(directory.iterdir())
+
+
 def read_only_data_directory_keeps_its_services():
     """Permissions would not stop root."""
     with agent("-data-dir=frozen") as command:
@@ -283,6 +294,7 @@ CASES = [
     nginx_does_not_include_the_candidate,
     keyring_and_tags_keep_their_acls,
     failed_sync_confirms_no_change,
+    failed_sync_of_the_admin_key_gives_no_invitation,
     read_only_data_directory_keeps_its_services,
     snapshot_keeps_its_acl,
     snapshot_keeps_another_owner,

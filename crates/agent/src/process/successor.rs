@@ -2,7 +2,7 @@
 //! agent then decides whether that can take its place.
 
 use std::fs::{self, TryLockError::WouldBlock};
-use std::io::{self, Write};
+use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -194,10 +194,7 @@ fn check_machine(config: &Config) -> Result<(), String> {
         return Ok(());
     };
     let path = directory.join("restart-check.tmp");
-    let written = fs::File::create(&path).and_then(|mut file| {
-        file.write_all(&vec![1; ROOM])?;
-        file.sync_all()
-    });
+    let written = serfdom::files::overwrite(&path, &vec![1; ROOM]);
     let _ = fs::remove_file(&path);
     written.map_err(|error| {
         format!(

@@ -1,8 +1,9 @@
 //! `serf trust init`: creates the admin key, and the first invitation.
 
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::path::Path;
 
+use serfdom::files::{create_private, replace};
 use serfdom::trust::{AdminKey, Role, create_credential, generate_admin_key};
 use serfdom_client::os_error;
 use serfdom_client::remote::trust::{Access, Status};
@@ -57,9 +58,12 @@ async fn access_of_agent(flags: &Flags) -> Result<Access> {
 
 /// It never replaces a file: that may be the only key of a cluster.
 fn write_key(path: &str, key: &AdminKey) -> Result {
-    let written = serfdom::files::create_private(Path::new(path)).and_then(|mut file| {
-        let result = writeln!(file, "{}", *key.to_text()).and_then(|()| file.sync_all());
-        result.inspect_err(|_| drop(std::fs::remove_file(path)))
+    let mut line = key.to_text();
+    line.push('\n');
+
+    // The empty file takes the name. Its replacement also syncs the directory.
+    let written = create_private(Path::new(path)).map(drop).and_then(|()| {
+        replace(Path::new(path), line.as_bytes()).inspect_err(|_| drop(std::fs::remove_file(path)))
     });
 
     written.map_err(|error| match error.kind() {
