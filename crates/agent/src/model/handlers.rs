@@ -221,9 +221,8 @@ impl Conditions {
                 return None;
             }
         }
-        let is_handled = |tags: &Tags, key: &[u8]| {
-            self.is_subject(tags) && choose(&candidates, key).is_none_or(|chosen| chosen == local)
-        };
+        let is_handled =
+            |tags: &Tags, key: &[u8]| self.is_subject(tags) && is_chosen(local, &candidates, key);
 
         let key = match &**event {
             Event::Member(MemberEvent { kind, members }) => {
@@ -251,8 +250,18 @@ fn event_key(name: &Name, ltime: u64) -> Vec<u8> {
 /// Rendezvous hashing (Thaler and Ravishankar, 1996): the candidate with the highest hash of key and name is chosen.
 /// Nodes that disagree about other candidates still choose the same one.
 pub(crate) fn choose<'a>(candidates: &[&'a str], key: &[u8]) -> Option<&'a str> {
-    // The name decides between equal scores.
-    candidates.iter().copied().max_by_key(|&name| (stable_hash(&[key, name.as_bytes()]), name))
+    candidates.iter().copied().max_by_key(|name| rank(name, key))
+}
+
+/// Unlike [`choose`], it stops at the first higher rank. An event can need a choice for each of thousands of members.
+fn is_chosen(local: &str, candidates: &[&str], key: &[u8]) -> bool {
+    let own_rank = rank(local, key);
+    candidates.iter().all(|name| rank(name, key) <= own_rank)
+}
+
+/// The name decides between equal hashes.
+fn rank<'a>(name: &'a str, key: &[u8]) -> (u64, &'a str) {
+    (stable_hash(&[key, name.as_bytes()]), name)
 }
 
 #[cfg(test)]
