@@ -5,13 +5,14 @@ use serfdom_client::Text;
 use crate::flags::{Flag, FlagError, Flags, Syntax};
 use crate::output::{Output, error_line};
 
+pub(crate) const ADDRESS_VARIABLE: &str = "SERF_RPC_ADDR";
 pub(crate) const TOKEN_VARIABLE: &str = "SERF_RPC_AUTH";
 
 /// The flags of all commands that connect to an agent.
 pub(crate) const CONNECTION_FLAGS: [Flag; 4] = [
     Flag::text("rpc-addr", "ADDRESS")
         .or("127.0.0.1:7373")
-        .env("SERF_RPC_ADDR")
+        .env(ADDRESS_VARIABLE)
         .help("Connect to the agent at this address: HOST:PORT or unix:PATH. If no agent listens at the default, the \
             command tries the agent that has started it, or else unix:/run/serf/rpc.sock."),
     Flag::switch("errors-stderr").env("SERF_ERRORS_STDERR").help("Print errors to standard error."),

@@ -5,6 +5,8 @@ mod default_port;
 
 use std::io::ErrorKind;
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use serfdom::text::variable;
 use serfdom_agent::command_line::export_rpc_addr;
@@ -22,10 +24,11 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The socket of an agent that runs as a service. The systemd unit creates its directory.
 const SERVICE_SOCKET: &str = "unix:/run/serf/rpc.sock";
 /// An agent passes its address to its scripts in this variable.
-pub(super) const PARENT_VARIABLE: &str = "SERFDOM_RPC_ADDR";
+const PARENT_VARIABLE: &str = "SERFDOM_RPC_ADDR";
 
 /// The address of the first connection. Later ones use no other, so a command never changes its agent.
 static FOUND_ADDRESS: OnceLock<String> = OnceLock::new();
+static IS_AMBIGUOUS: AtomicBool = AtomicBool::new(false);
 
 /// Runs the asynchronous part of a command.
 pub(super) fn block_on<T>(task: impl Future<Output = Result<T>>) -> Result<T> {
@@ -62,6 +65,11 @@ pub(super) fn agent_address(flags: &Flags) -> String {
     FOUND_ADDRESS.get().cloned().unwrap_or_else(|| flags.text("rpc-addr"))
 }
 
+/// Whether the command has passed over a listener on the default port, which the operator may have meant.
+pub(super) fn is_ambiguous() -> bool {
+    IS_AMBIGUOUS.load(Relaxed)
+}
+
 /// The outer error is about the token, the inner one about the connection.
 pub(super) async fn dial(flags: &Flags) -> Result<Result<Client, Error>> {
     // Read once, because the file of the token may be a pipe.
@@ -84,11 +92,19 @@ async fn search(default: String, token: &Secret) -> (String, Result<Client, Erro
     let fallback = fallback_address();
 
     #[cfg(target_os = "linux")]
-    if default_port::yields_to(&fallback) {
+    if let Some(port) = default_port::yields_to(&fallback) {
         match authenticate(&fallback, token).await {
             Err(Error::Dial(DialError::Unix { source, .. }))
                 if source.kind() == ErrorKind::PermissionDenied => {}
-            connection => return (fallback, connection),
+            connection => {
+                if port == default_port::Port::Foreign {
+                    IS_AMBIGUOUS.store(true, Relaxed);
+                    error_line(&format!(
+                        "Warning: using {fallback}, because {default} belongs to another user; -rpc-addr selects an agent."
+                    ));
+                }
+                return (fallback, connection);
+            }
         }
     }
 

@@ -20,6 +20,9 @@ pub(crate) const COMMAND: Command = Command {
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let agent = connect(flags).await?;
+    if connect::is_ambiguous() {
+        return Err("Error: two agents may run on this machine; name one with -rpc-addr".to_owned().into());
+    }
     if let Some(name) = flags.arguments.first().filter(|_| out.is_terminal) {
         require_own_name(&agent, name).await?;
     }

@@ -8,6 +8,7 @@ use serfdom_client::remote::wire::{JobChoice, JobRequest, UNKNOWN_CALL, name};
 use serfdom_client::remote::{CallError, call};
 
 use super::*;
+use crate::command::ADDRESS_VARIABLE;
 
 pub(crate) const COMMAND: Command = Command {
     name: "once",
@@ -129,7 +130,7 @@ fn run_program(flags: &Flags) -> Result {
     let program = words.nth(position).unwrap_or_default();
 
     let mut command = process::Command::new(program);
-    command.args(words).env(connect::PARENT_VARIABLE, connect::agent_address(flags));
+    command.args(words).env(ADDRESS_VARIABLE, connect::agent_address(flags));
     let error = replace_process(command);
 
     let (program, reason) = (quote(flags.arguments[1].as_bytes()), os_error(&error));

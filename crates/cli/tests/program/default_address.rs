@@ -55,10 +55,11 @@ fn socket_of_the_service_follows_flag_variable_and_default_port() {
         found -rpc-addr=127.0.0.1:7373
         (export SERF_RPC_ADDR=127.0.0.1:7373; found)
         start other 127.0.0.1:7373
-        found";
+        found
+        $SERF once -rpc-addr=unix:/run/serf/rpc.sock job -- $SERF members | cut -d' ' -f1";
     let Some(output) = isolated(script) else { return };
 
-    assert_eq!(output, "service\nError\nError\nother\n");
+    assert_eq!(output, "service\nError\nError\nother\nservice\n");
 }
 
 #[test]
@@ -70,12 +71,14 @@ fn port_of_another_user_counts_only_without_the_socket_or_for_its_owner() {
         found
         AS_USER=
         start service unix:/run/serf/rpc.sock
-        found
+        found 2>warning
+        grep -o 'belongs to another user' warning
+        $SERF leave 2>&1 | grep -o 'two agents'
         chown 1 /run/serf/rpc.sock
         found";
     let Some(output) = isolated(script) else { return };
 
-    assert_eq!(output, "other\nservice\nother\n");
+    assert_eq!(output, "other\nservice\nbelongs to another user\ntwo agents\nother\n");
 }
 
 #[test]

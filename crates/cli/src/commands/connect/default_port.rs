@@ -11,17 +11,28 @@ const ROOT: u32 = 0;
 const PORT: &str = ":1CCD";
 const LISTENING: &str = "0A";
 
-/// Whether `address` is an existing socket, and the port does not belong to root, this user or the socket's owner.
-/// A free port yields too: another user could take it before the connection.
-pub(super) fn yields_to(address: &str) -> bool {
-    let Some(Ok(socket)) = address.strip_prefix("unix:").map(metadata) else { return false };
-    let (Ok(process), Ok(mut owners)) = (metadata("/proc/self"), owners_in("/proc/net/tcp")) else {
-        return false;
-    };
+/// Why the socket has precedence.
+#[derive(PartialEq)]
+pub(super) enum Port {
+    /// Another user could take it before the connection.
+    Free,
+    /// It does not belong to root, this user or the socket's owner.
+    Foreign,
+}
+
+/// `None` if the port has precedence, or `address` is no existing socket.
+pub(super) fn yields_to(address: &str) -> Option<Port> {
+    let socket = metadata(address.strip_prefix("unix:")?).ok()?;
+    let process = metadata("/proc/self").ok()?;
+    let mut owners = owners_in("/proc/net/tcp").ok()?;
     owners.extend(owners_in("/proc/net/tcp6").unwrap_or_default());
 
+    if owners.is_empty() {
+        return Some(Port::Free);
+    }
+
     let trusted = [ROOT, process.uid(), socket.uid()];
-    owners.is_empty() || owners.iter().any(|owner| !trusted.contains(owner))
+    owners.iter().any(|owner| !trusted.contains(owner)).then_some(Port::Foreign)
 }
 
 /// The users that listen on the port.
