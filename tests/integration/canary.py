@@ -25,7 +25,7 @@ while [ "$(loads)" = "$before" ]; do sleep 0.1; done
 
 def block(path):
     """The code block of the load balancer guide that follows this file name."""
-    [text] = re.findall(rf"`{re.escape(path)}`:\n\n```\w+\n(.*?)```", (GUIDES / "load-balancer.md").read_text(), re.S)
+    [text] = re.findall(rf"`{re.escape(path)}`:\n\n```\w+\n(.*?)```", (GUIDES / "load-balancer.md").read_text(), re.DOTALL)
     return text
 
 
@@ -35,7 +35,7 @@ def start_nginx(name, content):
 
 
 def start_agents():
-    [services] = re.findall(r"<<'END'\n(.*?)END", CANARY, re.S)
+    [services] = re.findall(r"<<'END'\n(.*?)END", CANARY, re.DOTALL)
     write("web.json", services)
     for number in 1, 2, 3:
         name, ip = f"web-{number}", f"127.0.0.{number}"

@@ -244,7 +244,16 @@ def states_and_drain_are_independent(watcher, name):
 
     agent.command(f"drain -service={service} off")
     await_status(agent, service, "passing")
-    print(f"ok: {watcher.name}: a pause takes a container out, and a drain outlasts a pause and a restart")
+
+    agent.command(f"services weight {service} 7")
+    engine.command(f"kill {name}")
+    watcher.await_line("keeping the weight")
+    engine.command(f"start {name}")
+    await_status(agent, service, "passing")
+    assert instances(agent)[service]["weight"] == 7
+
+    agent.command(f"services weight {service} reset")
+    print(f"ok: {watcher.name}: a pause takes a container out, and a drain and a weight outlast a restart")
 
 
 def bad_container_affects_no_other(watcher):

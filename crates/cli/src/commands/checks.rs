@@ -26,6 +26,7 @@ pub(crate) const COMMAND: Command = Command {
 }]"#,
     output: "`status` is `passing`, `warning`, `failing` or `drained`. `service` and `service_id` are null for the \
         node itself. `check` is null for a drain, and for a service without checks. The text has `-` for null.\n\
+        The items of a service have `weight_override` if `serf services weight` has set one.\n\
         A failing check does not change the exit code. For that, run `serf doctor -health`.",
     failure: "NODE is unknown or has failed or left, the agent does not have the state of its cluster yet, or it was \
         not reached.",

@@ -131,7 +131,12 @@ fn item_finding(item: &HealthItem, place: &str) -> Finding {
         }
         (Some(service), Some(Drained)) => {
             let id = argument(item.service_id.as_deref().unwrap_or_default(), "ID");
-            let remedy = format!("Run `serf drain -service={id} off` on that node to put it back.");
+            let command = if item.weight_override == Some(0) {
+                format!("serf services weight {id} reset")
+            } else {
+                format!("serf drain -service={id} off")
+            };
+            let remedy = format!("Run `{command}` on that node to put it back.");
             ("service-drained", format!("Its service '{service}' is drained."), remedy)
         }
         (service, _) => {

@@ -75,8 +75,13 @@ pub(super) fn next_commands(listing: &Listing) -> Vec<String> {
     }
     if let Some(state) = first(&[Drained]) {
         let service = state.items.first().and_then(|item| item.service_id.as_deref());
-        let flag = service.map(|id| format!("-service={} ", argument(id, "ID"))).unwrap_or_default();
-        lines.push(format!("`serf drain {flag}off` on {} ends its drain.", name(&state)));
+        let has_zero_weight = state.items.first().is_some_and(|item| item.weight_override == Some(0));
+        let command = match service.map(|id| argument(id, "ID")) {
+            Some(id) if has_zero_weight => format!("serf services weight {id} reset"),
+            Some(id) => format!("serf drain -service={id} off"),
+            None => "serf drain off".to_owned(),
+        };
+        lines.push(format!("`{command}` on {} ends its drain.", name(&state)));
     }
 
     let has_healthy = listing.states().any(|state| state.health() == Some(Passing));

@@ -108,6 +108,9 @@ fn weight_survives_a_restart_in_place_without_a_data_directory() {
 fn weight_0_and_a_drain_end_independently() {
     let agent = InProcess::start("a", blue_and_green());
     succeed(&agent, "services", "weight blue 0");
+    let (_, findings) = run(&agent, "doctor", "-format=json");
+    assert!(findings.contains("`serf services weight blue reset`"), "{findings}");
+
     succeed(&agent, "drain", "-service=blue on");
 
     let text = succeed(&agent, "drain", "-service=blue off");
