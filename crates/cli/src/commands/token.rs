@@ -18,7 +18,7 @@ pub(crate) const COMMAND: Command = Command {
     has_trailing_flags: true,
     flags: &[
         Flag::list("service", "PATTERN").help(
-            "Allow registrations, checks and drains of the services with this name on the agent's node.",
+            "Allow registrations, checks, drains and weights of the services with this name on the agent's node.",
         ),
         Flag::list("event", "PATTERN").help("Allow sending the events with this name."),
         Flag::list("query", "PATTERN").help("Allow sending the queries with this name, also as a deploy."),

@@ -1,7 +1,10 @@
 //! `serf services weight`. `tests/integration/canary.py` counts the requests behind real proxies.
 
+use std::process::Command;
+
 use serde_json::{Value, json};
 
+use crate::agents::Program;
 use crate::drains::{reload, restart, started};
 use crate::harness::consul::{column, put};
 use crate::harness::dns::{ask, outcome, query};
@@ -108,7 +111,7 @@ fn weight_survives_a_restart_in_place_without_a_data_directory() {
 fn weight_0_and_a_drain_end_independently() {
     let agent = InProcess::start("a", blue_and_green());
     succeed(&agent, "services", "weight blue 0");
-    let (_, findings) = run(&agent, "doctor", "-format=json");
+    let (_, findings) = run(&agent, "doctor", "-health -format=json");
     assert!(findings.contains("`serf services weight blue reset`"), "{findings}");
 
     succeed(&agent, "drain", "-service=blue on");
@@ -179,6 +182,24 @@ fn rejection_stops_the_lower_weights_but_a_failed_member_does_not() {
     a.wait_status("b", "failed");
     assert_fails(&a, "weight web blue=9 green=0", "the member 'b' has failed");
     wait_weights(&a, &[9, 0, 3, 1]);
+}
+
+#[test]
+fn token_sets_only_the_weights_of_its_services_on_its_node() {
+    let printed =
+        Command::new(Program::Ours.path()).args(["token", "ci", "-service=web", "-format=json"]).output();
+    let token: Value = serde_json::from_slice(&printed.expect("it runs").stdout).expect("JSON");
+    let auth = format!("-rpc-auth={}", token["secret"].as_str().expect("a text"));
+
+    let services = json!([{"name": "web", "port": 80}, {"name": "db", "port": 81}]);
+    let agent = InProcess::start(
+        "a",
+        json!({"rpc_auth": "secret", "tokens": [token["entry"]], "services": services}),
+    );
+
+    succeed(&agent, "services", &format!("weight web 2 {auth}"));
+    assert_fails(&agent, &format!("weight db 2 {auth}"), "Permission denied");
+    assert_fails(&agent, &format!("weight web 2 -node=b {auth}"), "Permission denied");
 }
 
 #[test]
