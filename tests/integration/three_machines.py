@@ -21,7 +21,7 @@ from guide_steps import NAMES, steps
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 # In the order of the run. Only canary needs another guide.
-GUIDES = ["load-balancer", "canary", "deploys", "dns", "recipes", "containers", "alerts", "two-sites"]
+GUIDES = ["load-balancer", "canary", "deploys", "nightly-jobs", "dns", "recipes", "containers", "alerts", "two-sites"]
 GUIDES_NOT_RUN = {"kubernetes": "its cluster consists of pods, and has its own test"}
 # The beginning of each block, and the reason.
 BLOCKS_NOT_RUN = {
@@ -93,6 +93,16 @@ def deploys(nodes, page):
     nodes["web-1"].run("if runuser -u serf -- systemctl --no-ask-password stop nginx; then exit 1; fi")
 
 
+def nightly_jobs(nodes, page):
+    """cron also runs the line, at the next minute."""
+    follow(nodes, page)
+    assert [name for name, node in nodes.items() if "www-" in node.run("ls /var/backups")] == ["web-2"]
+
+    nodes["web-2"].run("rm /var/backups/www-*; sed 's/^0 3/* */' /etc/cron.d/backup > /etc/cron.d/soon")
+    await_output(nodes["web-2"], "ls /var/backups | grep -c ^www-", "1")
+    nodes["web-2"].run("rm /etc/cron.d/soon")
+
+
 def load_application(node, engine):
     """The image that the reader brings along."""
     with tempfile.TemporaryDirectory() as directory, chdir(directory):
@@ -120,7 +130,8 @@ def containers(nodes, page):
 
 
 # These also check what a page promises without showing it.
-READERS = {"three-machines": three_machines, "load-balancer": load_balancer, "deploys": deploys, "containers": containers}
+READERS = {"three-machines": three_machines, "load-balancer": load_balancer, "deploys": deploys, "nightly-jobs": nightly_jobs,
+           "containers": containers}
 
 
 def assert_healthy(nodes):
