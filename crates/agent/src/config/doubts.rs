@@ -1,7 +1,8 @@
 //! Finds texts that are valid, but probably differ from what was meant.
 
 use serde_json::Value;
-use serfdom::text::is_invisible;
+use serfdom::text::variable::tags_warning;
+use serfdom::text::{clean, is_invisible, trim};
 
 use crate::model::events::EventFilter;
 use crate::support::text::logged_name;
@@ -20,6 +21,15 @@ pub(super) fn hidden_part(text: &str) -> Option<&'static str> {
 pub(super) fn hidden_warning(text: &str) -> Option<String> {
     let problem = hidden_part(text)?;
     Some(format!("'{}' {problem}, and is used as written", logged_name(text.as_bytes())))
+}
+
+/// The warning for `role="web"`, and for `role=web rack=7`.
+pub(super) fn selector_warning(selector: &str) -> Option<String> {
+    let is_quoted = |text: &str| clean(text) != trim(text);
+    if is_quoted(selector) || selector.split([',', '=']).any(is_quoted) {
+        return Some(format!("{selector:?} matches only tags that have these quotes; remove them otherwise"));
+    }
+    tags_warning(selector)
 }
 
 /// The warning for `user:deploy = a`, and for `user=a,query=b`. It omits the command, which may contain secrets.

@@ -7,7 +7,6 @@ use super::form::Form;
 use super::item::Shape;
 use super::validate::{accepts, validate};
 use super::{HostNames, Sources, keys, load, read};
-use crate::model::selector::Selector;
 use crate::support::files::testing::Directory;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -177,7 +176,6 @@ fn tag_forms(row: &Row, source: Source) {
     }
 
     for text in ["role=web,rack=7", "role = web, rack = 7", r#"role="web",rack='7'"#, "'role=web,rack=7'"] {
-        assert_eq!(json!(text.parse::<Selector>().expect(text)), tags);
         for written in wrapped(text) {
             source.expect_value(row, written, tags.clone());
         }

@@ -8,9 +8,8 @@ use serde_json::{Map, Value};
 use serfdom::address::ip_without_port;
 use serfdom::proto::wire::host::InvalidIpv4;
 use serfdom::settings_table::ValueType;
-use serfdom::text::variable::tags_warning;
 
-use super::doubts::{handler_warning, hidden_warning};
+use super::doubts::{handler_warning, hidden_warning, selector_warning};
 use super::form::Form;
 use crate::checks::dialect::Dialect;
 use crate::checks::target;
@@ -170,7 +169,7 @@ impl Shape {
                 (Form::Checks, Value::Array(checks)) => checks.iter().find_map(|check| CHECK.warning(check)),
                 (Form::Target, Value::String(text)) => target::warning(key, text, Dialect::Native),
                 (Form::Needs, Value::Object(needs)) => {
-                    needs.keys().find_map(|selector| tags_warning(selector))
+                    needs.keys().find_map(|selector| selector_warning(selector))
                 }
                 (Form::Path, Value::String(path)) => hidden_warning(path),
                 (Form::Texts, Value::Array(texts)) => {

@@ -5,7 +5,6 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use serfdom::text::{clean, variable};
 
 use super::node::Node;
 use super::tags::{has_control_character, is_invalid_port};
@@ -13,8 +12,8 @@ use super::tags::{has_control_character, is_invalid_port};
 /// The tags that a member must have.
 ///
 /// The value `*` matches any value without control characters, but in a port tag only a valid port. As text, a
-/// selector is `KEY=VALUE,KEY=VALUE`. An empty one is `*`, and matches all members. Spaces and quotes around a key or a
-/// value are ignored.
+/// selector is `KEY=VALUE,KEY=VALUE`. An empty one is `*`, and matches all members. Spaces around a key or a value are
+/// ignored. Quotes are part of it, as in the flag `-tag`.
 ///
 /// ```
 /// use serfdom_agent::catalog::Selector;
@@ -56,13 +55,14 @@ impl FromStr for Selector {
     type Err = InvalidSelector;
 
     fn from_str(text: &str) -> Result<Self, InvalidSelector> {
-        if clean(text) == "*" {
+        if text.trim() == "*" {
             return Ok(Self::default());
         }
 
         let mut tags = BTreeMap::new();
-        for pair in variable::split(clean(text)) {
-            let (key, value) = variable::tag(pair).unwrap_or_default();
+        for pair in text.split(',') {
+            let (key, value) = pair.split_once('=').unwrap_or_default();
+            let (key, value) = (key.trim(), value.trim());
             if key.is_empty() || tags.contains_key(key) {
                 return Err(InvalidSelector(text.to_owned()));
             }

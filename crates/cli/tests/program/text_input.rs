@@ -350,3 +350,26 @@ fn copy_of_a_data_directory_is_noticed_with_other_line_ends() {
         agent.wait_log(line);
     }
 }
+
+#[test]
+fn selector_ignores_spaces_and_keeps_quotes() {
+    let agent = InProcess::start("a", json!({"tags": {"role": "web", "v": "\"1\""}}));
+    agent.write("list.j2", "text");
+    let path = agent.path("list.j2").display().to_string();
+
+    for (selector, is_met) in [("role = web", true), ("v=\"1\"", true), ("v=1", false)] {
+        let out = agent.cli("render", &[&format!("-needs={selector}:1"), &path]);
+        assert_eq!(out.status.success(), is_met, "{selector}: {out:?}");
+    }
+
+    let template = json!({"from": "a.json", "to": "out", "needs": {"role=\"web\"": 1}});
+    expect(check_file(json!({"templates": [template]}).to_string()), 0, "tags that have these quotes");
+}
+
+#[test]
+fn test_with_an_operator_in_quotes_is_a_handler() {
+    for command in [r#"[ "$A" "-gt" 1 ] && c"#, r#"[ "-f" "a" ]"#] {
+        expect(check_variable("SERF_EVENT_HANDLERS", command), 0, &json!([command]).to_string());
+    }
+    expect(check_variable("SERF_EVENT_HANDLERS", r#"[ "a" "b" ]"#), 1, "a comma or a colon is missing");
+}

@@ -56,7 +56,10 @@ fn is_meant_as_json(text: &str) -> bool {
         return next.starts_with(':');
     }
 
-    let lacks_comma = after.starts_with(char::is_whitespace) && next.starts_with(QUOTES);
+    // A test has two texts in a row if its operator is in quotes, as in `[ "$A" "-gt" 1 ]`.
+    let may_be_test =
+        !text.trim_end_matches(',').ends_with(']') || text.contains("\"-") || text.contains("'-");
+    let lacks_comma = !may_be_test && after.starts_with(char::is_whitespace) && next.starts_with(QUOTES);
     lacks_comma || next.starts_with(',') || matches!(next, "" | "]" | "],")
 }
 
