@@ -123,8 +123,6 @@ impl Functions {
             let value = text(&options.get(key)?)?;
             match key {
                 "tag" => tag = Some(value),
-                // As a tag of the member, this mistake would select nothing, and empty the file.
-                "tags" => return Err(invalid("unknown keyword argument 'tags'; write tag=\"v2\"")),
                 _ => member_tags.push((key.to_owned(), value)),
             }
         }

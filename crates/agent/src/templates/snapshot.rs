@@ -10,7 +10,7 @@ use super::query::{InstanceRow, MemberRow, Query, Row, Text, is_named, is_usable
 use super::usage::{Rendering, Usage};
 use crate::model::catalog::{AWAITS_SERVICES, Catalog};
 use crate::model::confirmation::Unconfirmed;
-use crate::model::locality::Locality;
+use crate::model::locality::{Locality, SITE_TAG, ZONE_TAG};
 use crate::model::node::Node;
 use crate::model::outages::{Outages, withdrawn};
 use crate::model::selector::Selector;
@@ -137,6 +137,20 @@ impl Snapshot {
         instances.iter().filter(|instance| is_usable(instance)).count() + members.len() - withdrawn.len()
     }
 
+    /// A misspelt keyword would select no instance, and so empty the file.
+    fn check_tag_key(&self, key: &str) -> Result<(), String> {
+        if key == SITE_TAG || key == ZONE_TAG || self.catalog.nodes().any(|node| node.tags.get(key).is_some())
+        {
+            return Ok(());
+        }
+
+        // The error ends when any member gets the tag.
+        self.record(&Query::Members);
+        Err(format!(
+            "unknown keyword argument '{key}': no member has this tag; for a tag of the service, write tag=\"v2\""
+        ))
+    }
+
     /// Passes the rows of an answer to `send` one by one, so that a large cluster is never copied as a whole.
     pub(super) fn answer(&self, query: &Query, send: &mut dyn FnMut(Row)) -> Result<(), String> {
         self.record(query);
@@ -147,6 +161,10 @@ impl Snapshot {
                 if let Some(error) = &self.services_error {
                     return Err(error.clone());
                 }
+                for (key, _) in member_tags {
+                    self.check_tag_key(key)?;
+                }
+
                 let members = Selector(member_tags.iter().cloned().collect_tree());
                 let instances = self.catalog.instances(|node, service| {
                     name.as_ref().is_none_or(|name| is_named(service, name))

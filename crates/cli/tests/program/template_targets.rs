@@ -149,3 +149,31 @@ fn each_limit_is_named_in_its_error() {
         assert!(error.contains(message), "{error}");
     }
 }
+
+#[test]
+fn keyword_that_is_no_tag_of_a_member_keeps_the_old_file() {
+    let agent = InProcess::start("node", json!({"tags": {"service": "web", "port": "80", "rack": "a"}}));
+    let count = |keyword: &str| {
+        agent.write("in", &format!("{{{{ services('web', {keyword}='a') | length }}}}"));
+        render(&agent, "out", &[]).map(|_| agent.read("out"))
+    };
+
+    for (keyword, wanted) in [("site", "0"), ("zone", "0"), ("port", "0"), ("rack", "1")] {
+        assert_eq!(count(keyword).as_deref(), Ok(wanted), "{keyword}");
+    }
+    for keyword in ["tga", "tags", "status"] {
+        let error = count(keyword).expect_err(keyword);
+        assert!(error.contains(&format!("unknown keyword argument '{keyword}'")), "{error}");
+        assert_eq!(agent.read("out"), "1");
+    }
+}
+
+#[test]
+fn failed_decoding_does_not_show_the_value() {
+    let agent = agent();
+    for (value, filter) in [("pass word", "from_json"), ("pass word", "b64decode"), ("/v7+", "b64decode")] {
+        agent.write("in", &format!("{{{{ '{value}' | {filter} }}}}"));
+        let error = render(&agent, "out", &[]).expect_err(filter);
+        assert!(error.contains(filter) && !error.contains(value), "{error}");
+    }
+}

@@ -5,7 +5,7 @@ use minijinja::{Error, ErrorKind, Value};
 use serde_json::Value as Json;
 
 use super::collections::{is_list, items, pairs};
-use super::{invalid, unusable};
+use super::invalid;
 
 pub(super) fn to_json(value: &Value, options: Kwargs) -> Result<Value, Error> {
     format(value, &options, None, false)
@@ -16,8 +16,7 @@ pub(super) fn to_nice_json(value: &Value, indent: Option<u8>, options: Kwargs) -
 }
 
 pub(super) fn from_json(text: String) -> Result<Value, Error> {
-    let json = serde_json::from_str(&text)
-        .map_err(|error| unusable("from_json", &text, &format!("is not JSON: {error}")))?;
+    let json = serde_json::from_str(&text).map_err(|error| invalid(format!("from_json: {error}")))?;
     Ok(to_value(json))
 }
 

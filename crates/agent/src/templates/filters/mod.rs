@@ -10,8 +10,6 @@ mod yaml;
 use minijinja::value::Kwargs;
 use minijinja::{Environment, Error, ErrorKind, State, Value};
 
-use crate::support::text::logged_name;
-
 /// The filters of MiniJinja, which has no way to list them.
 const BUILT_IN: &str = "abs attr batch capitalize chain count default dictsort escape filesizeformat first format \
     groupby indent items join last length lines list lower map max min pluralize pprint reject rejectattr replace \
@@ -71,11 +69,6 @@ filters! {
 
 fn invalid(message: String) -> Error {
     Error::new(ErrorKind::InvalidOperation, message)
-}
-
-/// The error for a text that a filter cannot convert. The text comes from the cluster, so the line does not show it.
-fn unusable(filter: &str, text: &str, problem: &str) -> Error {
-    invalid(format!("{filter}: the value '{}' {problem}", logged_name(text.as_bytes())))
 }
 
 /// Tags are text, so the words for false must not count as true.

@@ -1,9 +1,10 @@
-//! MiniJinja's conversions to numbers, with errors that show the value.
+//! MiniJinja's conversions to numbers, with errors that show the value. Other filters show none: theirs may be secret.
 
 use minijinja::value::Kwargs;
 use minijinja::{Error, ErrorKind, State, Value, filters};
 
-use super::unusable;
+use super::invalid;
+use crate::support::text::logged_name;
 
 pub(super) fn int(
     state: &State<'_, '_>,
@@ -27,7 +28,10 @@ pub(super) fn float(
 fn explain(error: Error, filter: &str, value: &Value) -> Error {
     match value.as_str() {
         Some(text) if error.kind() == ErrorKind::InvalidOperation => {
-            unusable(filter, text, &format!("is not a number; correct it, or write {filter}(default=0)"))
+            let text = logged_name(text.as_bytes());
+            invalid(format!(
+                "{filter}: the value '{text}' is not a number; correct it, or write {filter}(default=0)"
+            ))
         }
         _ => error,
     }

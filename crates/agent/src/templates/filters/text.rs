@@ -3,7 +3,7 @@
 use base64ct::{Base64, Encoding};
 use minijinja::Error;
 
-use super::unusable;
+use super::invalid;
 
 pub(super) fn quote(text: String) -> String {
     format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""))
@@ -18,8 +18,9 @@ pub(super) fn b64encode(text: String) -> String {
 }
 
 pub(super) fn b64decode(text: String) -> Result<String, Error> {
-    let bytes = Base64::decode_vec(text.trim()).map_err(|_| unusable("b64decode", &text, "is not base64"))?;
-    String::from_utf8(bytes).map_err(|_| unusable("b64decode", &text, "does not decode to UTF-8"))
+    let bytes =
+        Base64::decode_vec(text.trim()).map_err(|_| invalid("b64decode: the value is not base64".into()))?;
+    String::from_utf8(bytes).map_err(|_| invalid("b64decode: the result is not UTF-8".into()))
 }
 
 pub(super) fn basename(path: String) -> String {

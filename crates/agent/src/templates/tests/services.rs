@@ -115,8 +115,6 @@ async fn missing_or_unprintable_data_fails_the_rendering() {
         ("'10%' | int", "int: the value '10%' is not a number"),
         ("kv('flags/empty') | float", "float: the value '' is not a number"),
         ("kv_list('flags/').values() | map('int') | sum", "the value 'on' is not a number"),
-        ("kv('flags/dark') | from_json", "the value 'on' is not JSON"),
-        ("kv('motd') | b64decode", r"the value 'a\nb' is not base64"),
         ("kv('motd')[:2]", "the filter 'trim'"),
         ("services('web', dc=nothing)", "undefined"),
         ("services(nothing)", "undefined"),
