@@ -378,6 +378,7 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::SERVICES_ANNOUNCED, json!(null)), ALL),
         (call(name::SNAPSHOT_SERVICES, json!(null)), ALL),
         (call(name::SNAPSHOT_LOCALITY, json!(null)), ALL),
+        (call(name::TEMPLATES_REPORT, json!({"file": "/a", "failure": null})), ALL),
         (call(name::VALUES_STATUS, json!(null)), ALL),
         (call(name::SERVICES_REGISTER, json!({"name": "web", "port": 80})), SERVICE),
         (call(name::SERVICES_DRAIN, json!({"id": "web", "drained": true})), SERVICE),

@@ -1,4 +1,4 @@
-//! A failing template in `-check-config`, the doctor, the summary for the page, and the metrics.
+//! A failing template in `-check-config`, the doctor, and the summary for the page.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -11,6 +11,7 @@ use crate::harness::host::Host;
 use crate::harness::http;
 use crate::harness::in_process::InProcess;
 use crate::harness::wait::until;
+use crate::kv::kv;
 use crate::service_discovery::{KillOnDrop, address, configured, run};
 
 fn serf(agent: &Host, arguments: &[&str]) -> Command {
@@ -61,6 +62,25 @@ fn each_failing_step_is_reported_until_it_succeeds_or_its_template_is_removed() 
     agent.signal("-HUP");
     wait_findings(&agent, &[]);
     assert_eq!(agent.read("missing/write"), "node;");
+}
+
+#[test]
+fn bad_value_in_serf_render_is_reported_also_after_a_restart_of_the_agent() {
+    let mut agent = configured("node", &json!({"data_dir": "data"}));
+    agent.write("in", "{{ kv('share') | int }}");
+    kv(&agent, &["put", "share", "10%"]);
+
+    let _render = follow(&agent);
+    let finding = "/out fails in `serf render`: in:1: int: the value '10%' is not a number";
+    wait_findings(&agent, &[finding]);
+
+    agent.kill();
+    agent.start(&[]);
+    wait_findings(&agent, &[finding]);
+
+    kv(&agent, &["put", "share", "10"]);
+    wait_findings(&agent, &[]);
+    assert_eq!(agent.read("out"), "10");
 }
 
 #[test]
