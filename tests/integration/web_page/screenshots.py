@@ -3,12 +3,15 @@
 import io
 import json
 import signal
+import time
 
 from PIL import Image
 
 from .agents import CLEANUP, KEY, Agent, Health, behind_relay
 from .large_cluster import LargeCluster
 
+# The page shows no exact time for a problem that begins this soon after a join.
+FIRST_SIGHT_SECONDS = 6
 VALUES = {"flags/dark-mode": "on", "flags/new-checkout": "25%", "release": "v2.4.1", "maintenance": "off",
           "limits/api": json.dumps({"requests_per_second": 500, "burst": 100, "exempt": ["billing"]}, indent=2),
           "limits/uploads": "20 MB"}
@@ -64,6 +67,7 @@ def forty(page):
         local.put(key, value.encode())
     page.open(local)
     page.shows(".counts", "40 healthy")
+    time.sleep(FIRST_SIGHT_SECONDS)
     agents["web-7"].crash()
     page.shows(".counts", "1 failed")
     agents["web-12"].request("PUT v1/local/drain")
@@ -80,6 +84,7 @@ def thousand(page):
     cluster.answer()
     page.open(cluster.agent)
     page.shows(".service", "metrics 999 of 999")
+    time.sleep(FIRST_SIGHT_SECONDS)
     for name in "web-31", "web-118", "web-119":
         cluster.fail_check(name, "HTTP status 503 Service Unavailable")
     cluster.fail_check("search-12", "cannot connect to 127.0.0.1:8080: connection refused")
