@@ -69,6 +69,9 @@ fn error_of_a_body_has_the_key_and_the_expected_form() {
             );
         }
     }
+
+    let tags = send(&http, "PATCH /v1/local/tags", &[], r#"{"version": 2}"#);
+    assert_eq!(tags.error(), "a value in the body must be a text in quotes, but is 2 at line 1 column 13");
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn invalid_writes_over_http_change_nothing() {
         ("PUT services/api/drain", "", 404, "api"),
         ("PUT services/web/drain", r#"{"drained": false}"#, 400, "takes no body"),
         ("PUT drain", r#"{"drained": false}"#, 400, "takes no body"),
-        ("PATCH tags", r#"{"role": 1}"#, 400, "expected a string"),
+        ("PATCH tags", r#"{"role": 1}"#, 400, "must be a text in quotes, but is 1"),
         ("PATCH tags", r#"{"": "x", "role": null}"#, 400, "the name of a tag is empty"),
         ("PATCH tags", &long_tag, 400, "512"),
     ] {

@@ -16,6 +16,11 @@ pub(super) fn reworded(text: &str, query: &str) -> Option<String> {
         "Failed to deserialize query string" => of_parameter(error, query),
         "Failed to deserialize the JSON body into the target type" => of_body(error),
         "Failed to parse the request body as JSON" => of_syntax(error),
+        // The parser for tags reports a position, but no key.
+        "invalid body" if error.starts_with("invalid type: ") => {
+            let (error, position) = error.rsplit_once(" at line ")?;
+            format!("{} at line {position}", of_type(error, "a value in the body")?)
+        }
         _ => return None,
     })
 }
@@ -68,11 +73,13 @@ fn of_syntax(error: &str) -> String {
 
 fn of_body(error: &str) -> String {
     let error = error.rsplit_once(" at line ").map_or(error, |(error, _)| error);
-    of_name(error, "JSON key").or_else(|| of_type(error)).unwrap_or_else(|| format!("invalid body: {error}"))
+    of_name(error, "JSON key")
+        .or_else(|| of_type(error, "the body"))
+        .unwrap_or_else(|| format!("invalid body: {error}"))
 }
 
-/// Reads `KEY: invalid type: FOUND, expected TYPE`. The whole body has no key.
-fn of_type(error: &str) -> Option<String> {
+/// Reads `KEY: invalid type: FOUND, expected TYPE`. `unnamed` is the subject of an error without a key.
+fn of_type(error: &str, unnamed: &str) -> Option<String> {
     if error.starts_with("invalid length ") {
         return Some("the body must be an object, but is a list".into());
     }
@@ -80,7 +87,7 @@ fn of_type(error: &str) -> Option<String> {
     let (path, rest) = error.split_once("invalid type: ").or_else(|| error.split_once("invalid value: "))?;
     let (found, expected) = rest.rsplit_once(", expected ")?;
 
-    let subject = path.strip_suffix(": ").map_or_else(|| "the body".into(), |key| format!("'{key}'"));
+    let subject = path.strip_suffix(": ").map_or_else(|| unnamed.into(), |key| format!("'{key}'"));
     let found = match found {
         "sequence" => "a list",
         "map" => "an object",
@@ -92,8 +99,6 @@ fn of_type(error: &str) -> Option<String> {
         "a sequence" => "a list",
         "f64" => "a number",
         "u8" => "a whole number from 0 to 255",
-        "u16" => "a whole number from 0 to 65535",
-        "u32" => "a whole number from 0 to 4294967295",
         _ if expected == "a map" || expected.starts_with("struct ") => "an object",
         own => own,
     };
