@@ -2,6 +2,7 @@
 
 import signal
 import socket
+from pathlib import Path
 
 from harness import until
 
@@ -166,6 +167,12 @@ def warning_shows_that_plain_messages_are_possible(page):
     assert not page.texts("#encryption")
 
 
+def warning_names_a_failing_template(page):
+    Path("list.j2").write_text("text")
+    page.open(Agent("lb-1", templates=[{"from": "list.j2", "to": "<b>list", "check": "false"}]))
+    page.shows(".banner", "<b>list fails", "Its check rejects", "serf doctor")
+
+
 def agent_without_its_cluster_does_not_look_like_an_empty_one(page):
     seed = Agent("web-1", services=[{"name": "web", "port": 80}])
     seed.crash()
@@ -188,4 +195,4 @@ TESTS = [public_listener_is_read_only, token_is_required_and_not_stored, page_re
          page_is_stale_while_its_agent_hangs, four_visible_windows_stay_current,
          idle_page_reads_no_members_and_hidden_tab_does_not_poll,
          many_tabs_leave_connections_free, warning_shows_that_plain_messages_are_possible,
-         agent_without_its_cluster_does_not_look_like_an_empty_one]
+         warning_names_a_failing_template, agent_without_its_cluster_does_not_look_like_an_empty_one]

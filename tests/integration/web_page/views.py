@@ -222,9 +222,15 @@ def map_groups_by_site_and_a_lost_site_has_one_notice(page):
 
 def service_shows_weights_and_their_shares(page):
     weights = {"blue": 9, "green": 1}
-    agent = Agent("web-1", services=[{"name": "web", "id": name, "port": 80, "weight": weight} for name, weight in weights.items()])
+    agent = Agent("web-1", services=[{"name": "web", "id": name, "tags": [name], "port": 80, "weight": weight}
+                                     for name, weight in weights.items()])
     page.open(agent, "services/web")
     page.lists("9 · 90 %", "1 · 10 %", selector=".weight")
+
+    agent.command("services", "weight", "web", "blue=0")
+    page.lists("0", "1 · 100 %", selector=".weight")
+    page.shows("tbody tr", "blue drained", "Weight 0")
+    page.lists("Drain", selector="tbody button")
 
 
 def state_from_before_the_start_has_no_exact_time(page):
