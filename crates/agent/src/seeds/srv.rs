@@ -150,7 +150,7 @@ fn targets(response: &Packet, port: Option<u16>) -> Vec<String> {
     let mut targets = Vec::new();
     for record in answer.limit_to_in::<Srv<ParsedName<_>>>().map_while(Result::ok) {
         let host = record.data().target().to_string();
-        let (host, port) = (host.trim_end_matches('.'), port.unwrap_or(record.data().port()));
+        let (host, port) = (host.trim_end_matches('.'), port.unwrap_or_else(|| record.data().port()));
 
         // RFC 2782 forbids an address as the target, but some servers send one. The target "." means "no service".
         if host.parse::<Ipv4Addr>().is_ok() {

@@ -136,7 +136,7 @@ async fn keep_up_to_date(
     loop {
         let (changed, changes) = watch::channel(());
         let follow = follow(&group, agent, changes, |template, outcome, is_news| {
-            reporter.set(reload_error.as_ref().or(outcome.as_ref().err()));
+            reporter.set(reload_error.as_ref().or_else(|| outcome.as_ref().err()));
             match outcome {
                 _ if !is_news => {}
                 Ok(_) => out.line(with_time(&template.describe(outcome))),
