@@ -190,3 +190,16 @@ fn doctor_names_a_failed_member_that_answers() {
     member.start(&["-advertise=127.1.2.3:7946"]);
     assert!(stdout(&seed, "doctor", &["-format=json"]).contains("\"failed-but-answers\""));
 }
+
+#[test]
+fn restart_reports_a_changed_token_without_its_timeout() {
+    let agent = configured("a", &json!({}), &[]);
+
+    for (old, config) in
+        [("", json!({"rpc_auth": "one"})), ("one", json!({"rpc_auth": "two"})), ("two", json!({}))]
+    {
+        agent.write("config.json", &config.to_string());
+        let output = stdout(&agent, "restart", &[&format!("-rpc-auth={old}")]);
+        assert!(output.contains("its 'rpc_auth' has changed"), "{old}: {output}");
+    }
+}

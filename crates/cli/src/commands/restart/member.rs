@@ -15,6 +15,10 @@ use crate::flags::Flags;
 /// `systemctl restart` sends SIGALRM, which such an agent does not handle.
 pub(super) const OLD_AGENT_REMEDY: &str =
     "stop and start it once, as in `systemctl stop serf` and then `systemctl start serf`";
+/// How an agent rejects a token. The command's token was valid before the restart.
+const TOKEN_ERRORS: [&str; 2] = ["Authentication required", "Invalid authentication token"];
+const TOKEN_CHANGED: &str = "the new agent runs, but its 'rpc_auth' has changed, so this command cannot see whether it is \
+    ready; run `serf status` with the token that is valid now";
 /// Time between two requests for the status.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A shorter wait prints no progress.
@@ -117,6 +121,9 @@ impl<'a> Restart<'a> {
     async fn poll(&mut self, before: &AgentStatus) -> Option<Outcome> {
         let now = match self.request_status().await {
             Ok(status) => status,
+            Err(error) if TOKEN_ERRORS.iter().any(|text| error.message.ends_with(text)) => {
+                return Some(Outcome::Failed(TOKEN_CHANGED.to_owned()));
+            }
             Err(error) => {
                 self.obstacle = error.message;
                 return None;
