@@ -339,6 +339,9 @@ fn commands_and_calls_admit_only_their_rights() {
         let body = json!({"service": service, "drained": true, "reason": ""});
         call(name::MAINTENANCE_DRAIN, json!({"member": member, "body": body}))
     };
+    let weight = |member: &str, service: &str| {
+        call(name::MAINTENANCE_WEIGHT, json!({"member": member, "body": {"service": service, "weight": 2}}))
+    };
 
     let selection = json!({"name": "db", "tags": []});
     let write = |call_name: &str, keys: &[&str]| {
@@ -379,10 +382,14 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::SNAPSHOT_SERVICES, json!(null)), ALL),
         (call(name::SNAPSHOT_LOCALITY, json!(null)), ALL),
         (call(name::TEMPLATES_REPORT, json!({"file": "/a", "failure": null})), ALL),
+        (call(name::JOBS_CHOOSE, json!({"name": "backup", "tags": {}, "majority": 0})), ALL),
         (call(name::VALUES_STATUS, json!(null)), ALL),
         (call(name::SERVICES_REGISTER, json!({"name": "web", "port": 80})), SERVICE),
         (call(name::SERVICES_DRAIN, json!({"id": "web", "drained": true})), SERVICE),
         (drain("a", json!("web")), SERVICE),
+        (weight("a", "web"), SERVICE),
+        (weight("a", "db"), NONE),
+        (weight("b", "web"), NONE),
         (drain("b", json!("web")), NONE),
         (drain("a", json!(null)), NONE),
         (call(name::SERVICES_DEREGISTER, json!("web")), SERVICE),
