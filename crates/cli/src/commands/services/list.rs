@@ -36,7 +36,8 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
     let has_drain = instances.iter().any(|instance| instance.status() == Some(Drained));
     let drained = if has_drain && !out.is_json { drained_members(&agent).await? } else { BTreeSet::new() };
 
-    let has_weights = instances.iter().any(|instance| instance.weight != WEIGHT_DEFAULT);
+    // Scripts count the columns.
+    let has_weights = out.is_terminal && instances.iter().any(|instance| instance.weight != WEIGHT_DEFAULT);
     let rows: Vec<_> =
         instances.iter().map(|instance| instance_row(instance, &drained, has_weights)).collect();
     let has_sites = instances.iter().any(|instance| instance.site.is_some());

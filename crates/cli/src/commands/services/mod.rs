@@ -57,7 +57,7 @@ pub(crate) const COMMAND: Command = Command {
     output: "With NAME, the JSON is a list of instances. Each has `name`, `id`, `node`, `addr`, `port`, `weight`, `tags`, \
         `meta`, `status`, `available` and `checks`. `status` is the first of these that applies: `failed`, `leaving`, \
         `drained`, `failing`, `unreachable` or `passing`.\n\
-        The text has the weights after the status, unless all are 1.\n\
+        A terminal shows the weights after the status, unless all are 1.\n\
         If the agent has a site, each instance also has `site`. The text then ends with the groups for local answers, \
         and marks the one in use.\n\
         `watch` prints one line for each change. In JSON, it has `instance` and `event`: `added`, `changed` or \

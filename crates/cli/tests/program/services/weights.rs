@@ -59,7 +59,7 @@ fn one_command_sets_the_weights_of_all_members_and_the_highest_first() {
     assert!(text.contains("will not survive a restart of the agent: set data_dir"), "{text}");
     wait_weights(&b, &[9, 0, 9, 0]);
     let table = succeed(&b, "services", "web");
-    assert!(table.contains("drained  0  green,shop  its weight is 0"), "{table}");
+    assert!(table.contains("drained  green,shop  its weight is 0"), "{table}");
 
     succeed(&a, "services", "weight web blue=0 green=reset");
     wait_weights(&b, &[0, 1, 0, 1]);
