@@ -221,7 +221,7 @@ def failed_sync_of_the_admin_key_gives_no_invitation():
     directory.mkdir()
     tracer = f"strace -f -o /dev/null -P {directory} -e trace=fsync -e inject=fsync:error=EIO"
 
-    result = subprocess.run(f"{tracer} ./serf trust init -new -admin-key=admin/key a".split(), capture_output=True, text=True)
+    result = subprocess.run(f"{tracer} ./serf trust init -new -admin-key=admin/key a".split(), check=False, capture_output=True, text=True)
 
     assert result.returncode == 1 and "input/output error" in result.stderr.lower(), result.stderr
     assert not result.stdout and not list(directory.iterdir())
