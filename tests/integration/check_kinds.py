@@ -106,7 +106,9 @@ def changing_server(agent):
     expect_all("passing")
 
     server.stop()
-    expect_all("critical", "refused")
+    # An attempt during the stop has another error, which a check in Consul's format keeps for minutes.
+    expect_all("critical")
+    expect(agent, "of-file", "critical", "refused")
     server = GrpcServer(19113, "trusted")
     expect_all("passing")
 
