@@ -105,7 +105,29 @@ fn document() -> Value {
     for (pointer, keyword, value) in further_rules() {
         document.pointer_mut(pointer).expect(pointer)[keyword] = value;
     }
+    for name in ["ServiceSettings", "CheckSettings"] {
+        allow_null(&mut document["components"]["schemas"][name]);
+    }
     document
+}
+
+/// As in a file, `null` in a service or a check means "not set".
+fn allow_null(schema: &mut Value) {
+    let required = schema["required"].as_array().cloned().unwrap_or_default();
+    let widen = |value: &mut Value| {
+        if value["type"].is_string() {
+            value["type"] = json!([value["type"], "null"]);
+        }
+    };
+
+    for (key, property) in schema["properties"].as_object_mut().expect("properties") {
+        if !required.contains(&json!(key)) {
+            widen(property);
+        }
+        if let Some(values) = property.get_mut("additionalProperties") {
+            widen(values);
+        }
+    }
 }
 
 /// The rules of handlers that the attributes lack: the place in the document, a keyword, and its value.
