@@ -149,7 +149,7 @@ faults! {
         "Compare `serf trust list` on both nodes, and read its log.";
     BeyondRole { role: String, flags: String }: "beyond-role",
         "It announces tags or services that its role '{role}' does not allow, so a node that enforces roles omits them.",
-        "If they are right, repeat `serf trust role {role}` with {flags}.";
+        "If they are right, run `serf trust role {role} -add` with {flags}.";
     TemplateFailing { file: String, place: String, error: String, remedy: String }: "template-failing",
         "The template for {file} fails{place}: {error}.", "{remedy}";
     DataDir { problem: String }: "data-dir", "Its data directory has a fault: {problem}.",

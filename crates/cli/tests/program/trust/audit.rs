@@ -61,7 +61,7 @@ fn audit_mode_accepts_and_reports_until_the_cluster_enforces_roles() {
     succeed(&web, "restart");
     wait_verified(&ops, "web-1");
 
-    wait_printed(&ops, "doctor", "repeat `serf trust role web` with -tag=role=lb");
+    wait_printed(&ops, "doctor", "run `serf trust role web -add` with -tag=role=lb");
     assert_findings(&ops, &["beyond-role web-1", "unsigned-values ops"], &["unverified web-1"]);
     assert_fails(&ops, "revoke web-1 -force", "The agent has 'trust_audit'");
     assert_eq!(trust_list(&ops)["revoked"], json!([]));
