@@ -108,7 +108,9 @@ def changing_server(agent):
     server.stop()
     # An attempt during the stop has another error, which a check in Consul's format keeps for minutes.
     expect_all("critical")
-    expect(agent, "of-file", "critical", "refused")
+    register(agent, "after-stop", keys)
+    for name in "of-node", "of-file", "after-stop":
+        expect(agent, name, "critical", "refused")
     server = GrpcServer(19113, "trusted")
     expect_all("passing")
 
