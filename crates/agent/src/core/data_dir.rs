@@ -25,7 +25,7 @@ pub fn check_data_dir(loaded: &mut Loaded) {
         Err(error) => Some(error),
     };
     match problem {
-        None | Some(DataDirError::Incomplete { .. }) => {}
+        None | Some(DataDirError::Incomplete { .. } | DataDirError::Cut { .. }) => {}
         Some(DataDirError::Io { error, .. }) if error.kind() == ErrorKind::NotFound => {}
         Some(error @ DataDirError::NewerFormat { .. }) => loaded.report(Kind::Start, KEY, error, ""),
         Some(DataDirError::Damaged { path, offset, reason, .. }) => {

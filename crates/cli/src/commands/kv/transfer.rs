@@ -74,6 +74,10 @@ fn export_data_dir(path: &str, prefix: &str, out: &mut Output) -> Result {
     let (stored, damage) =
         serfdom::read_data_dir(Path::new(path)).map_err(|error| escape_control(format!("Error: {error}")))?;
 
+    if stored.is_empty() && damage.is_none() {
+        info::warn(&format!("the file state.log in '{path}' has no values"));
+    }
+
     let values: Vec<_> =
         stored.into_iter().filter(|value| value.key.starts_with(prefix)).map(Value::from).collect();
     let count = counted(values.len() as u64, "value");
@@ -81,6 +85,14 @@ fn export_data_dir(path: &str, prefix: &str, out: &mut Output) -> Result {
 
     let Some(damage) = damage else { return Ok(()) };
     let effect = match damage {
+        // The backup of a running agent must not fail by chance.
+        DataDirError::Cut { .. } => {
+            info::warn(&format!(
+                "{damage}. That is harmless after a crash or during a write, but an interrupted copy lacks all later \
+                 changes. The export has {count}"
+            ));
+            return Ok(());
+        }
         DataDirError::Incomplete { .. } => "only, and `serf kv import -replace` would delete all others",
         _ => "from before the damage, and lacks all later changes",
     };

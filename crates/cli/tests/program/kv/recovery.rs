@@ -178,6 +178,26 @@ fn export_of_a_damaged_directory_prints_the_intact_values_and_fails() {
     assert!(text(&output.stderr).contains("before the damage"), "{}", text(&output.stderr));
 }
 
+#[test]
+fn export_of_an_interrupted_copy_warns() {
+    let agent = InProcess::start("a", json!({"data_dir": "$DIR/data"}));
+    kv(&agent, &["put", "a", "intact"]);
+    kv(&agent, &["put", "b", "later"]);
+    copy_data_dir(&agent);
+
+    let path = agent.path("backup/state.log");
+    let bytes = fs::read(&path).expect("the file of the values");
+    let in_record = bytes.windows(5).position(|window| window == b"later").expect("the value is stored");
+
+    for (length, warning) in [(in_record, "ends within the record"), (7, "at byte 0"), (0, "has no values")] {
+        fs::write(&path, &bytes[..length]).expect("written");
+
+        let output = run(&agent, &["export", "-data-dir=backup"]);
+        assert!(output.status.success() && text(&output.stderr).contains(warning), "{output:?}");
+        assert_eq!(text(&output.stdout).contains("intact"), length == in_record);
+    }
+}
+
 /// Both sides of a partition can fill the quota, so an export can exceed it.
 #[test]
 fn import_takes_more_than_the_quota_and_other_writes_do_not() {

@@ -86,13 +86,19 @@ fn claimant(config: &Config) -> Claimant {
 ///
 /// Of a damaged file, it returns the values before the damage, and the damage. Later writes may have changed or
 /// deleted those values. A directory that has only some of the values has [`DataDirError::Incomplete`] as its damage.
+/// [`DataDirError::Cut`] is harmless after a crash or during a write, but also the sign of an interrupted copy.
 ///
 /// # Errors
 /// The directory has no state file, or that cannot be opened, or has a newer format.
 pub fn read_data_dir(path: &Path) -> Result<(Vec<SharedValue>, Option<DataDirError>), DataDirError> {
     let (stored, damage) = state::read(path)?;
     let has_gaps = !stored.is_complete && !stored.values.is_empty();
-    let damage = damage.or_else(|| has_gaps.then(|| DataDirError::Incomplete { path: path.to_owned() }));
+    let damage = match damage {
+        None | Some(DataDirError::Cut { .. }) if has_gaps => {
+            Some(DataDirError::Incomplete { path: path.to_owned() })
+        }
+        damage => damage,
+    };
     Ok((stored.values.into_iter().filter_map(SharedValue::of).collect(), damage))
 }
 

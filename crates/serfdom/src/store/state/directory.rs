@@ -356,6 +356,9 @@ pub(crate) fn read(directory: &Path) -> Result<(Stored, Option<DataDirError>), D
         Ok(End { whole, tail: Tail::Zeros { .. }, .. }) => {
             Some(ReadError::Damaged { offset: whole, reason: "the file ends with zeros" })
         }
+        Ok(End { whole, tail: Tail::Cut, .. }) => {
+            return Ok((contents.to_stored(), Some(DataDirError::Cut { path, offset: whole })));
+        }
         Ok(_) => None,
         Err(newer @ ReadError::NewerFormat(_)) => return Err(DataDirError::of_file(path, newer)),
         Err(damage) => Some(damage),

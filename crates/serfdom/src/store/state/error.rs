@@ -57,6 +57,15 @@ pub enum DataDirError {
         /// The directory.
         path: PathBuf,
     },
+    /// The state file ends within a record. Only [`read_data_dir`](crate::read_data_dir) reports this; a node starts.
+    #[error("{} ends within the record at byte {offset}", .path.display())]
+    #[non_exhaustive]
+    Cut {
+        /// The file.
+        path: PathBuf,
+        /// The first byte of that record.
+        offset: u64,
+    },
 }
 
 const MOVE_AWAY: &str = "move the file away, and the node gets the shared values from its peers";
