@@ -1,12 +1,18 @@
 //! The member that runs a job of `serf once`: the conditions `one_of` and `majority`, with a name in place of an event.
 
+use std::time::Duration;
+
 use serfdom_client::remote::wire::{JobChoice, JobRequest};
+use tokio::time::sleep;
 
 use super::Core;
 use super::queries::majority::{NoMajority, confirm_majority};
 use crate::model::catalog::AWAITS_JOIN;
 use crate::model::handlers::choose;
 use crate::model::selector::Selector;
+
+/// The time between two choices for tokens. A choice can ping the whole cluster, and needs no right to send queries.
+const TOKEN_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Why a job may run on no member.
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +29,16 @@ pub(crate) enum NoChoice {
 
 impl Core {
     /// The choice depends on no clock, so members that ask at different times agree.
-    pub(crate) async fn choose_for_job(&self, job: JobRequest) -> Result<JobChoice, NoChoice> {
+    pub(crate) async fn choose_for_job(
+        &self,
+        job: JobRequest,
+        token: Option<&str>,
+    ) -> Result<JobChoice, NoChoice> {
+        if token.is_some() {
+            let _turn = self.job_turn.lock().await;
+            sleep(TOKEN_INTERVAL).await;
+        }
+
         self.catalog().settled().await;
         let catalog = self.catalog().listed();
         if catalog.awaits_join() {

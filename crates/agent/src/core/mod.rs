@@ -88,6 +88,8 @@ pub(crate) struct Core {
     event_handlers: watch::Sender<EventHandlers>,
     /// The lock allows one run at a time, which limits the number of sockets.
     doctor: Mutex<Doctor>,
+    /// The lock limits the rate at which tokens cause pings.
+    job_turn: Mutex<()>,
     data_dir: Option<PathBuf>,
     hand_over: HandOver,
     is_stop_requested: watch::Sender<bool>,
@@ -149,6 +151,7 @@ impl Core {
             tokens: Tokens::new(&config.tokens),
             event_handlers: watch::Sender::new(config.event_handlers.clone()),
             doctor: Mutex::new(Doctor::new(config, retry_join)),
+            job_turn: Mutex::default(),
             data_dir: config.node.data_dir.clone(),
             hand_over: HandOver::default(),
             is_stop_requested: watch::Sender::new(false),

@@ -3,6 +3,8 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use serfdom_client::message::{
@@ -640,4 +642,26 @@ fn reload_closes_only_the_connections_of_a_removed_token() {
     assert!(read_to_end(blocked).is_empty());
     assert_eq!(request(&address, secret, "GET /v1/members", "").status, 401);
     assert_eq!(error_of(&mut kept, 3, &Request::Members), "");
+}
+
+#[test]
+fn token_without_rights_runs_jobs_at_a_limited_rate() {
+    let tokens = [token("none", &[])];
+    let mut agent = Agent::new(Program::Ours, "a", &["-config-file=agent.json"]);
+    agent.write("agent.json", &settings(&tokens).to_string());
+    agent.spawn(&[]);
+    until("the agent listens", || TcpStream::connect(&agent.rpc).ok());
+
+    let line = format!("-rpc-auth={} job -- echo ran", tokens[0].secret);
+    let run_job = || assert_eq!(run(&agent, "once", &line), (true, "ran\n".to_owned()));
+    // The first job waits for the start of the agent.
+    run_job();
+
+    let began = Instant::now();
+    thread::scope(|scope| {
+        for _ in 0..10 {
+            scope.spawn(run_job);
+        }
+    });
+    assert!(began.elapsed() >= Duration::from_secs(2));
 }

@@ -36,7 +36,7 @@ pub(super) async fn execute(core: &Core, caller: Caller, call: AgentCall) -> Out
         AgentCall::Problems => health::problems(core, errors).await,
         AgentCall::CompleteProblems => health::complete_problems(core, errors).await,
 
-        AgentCall::ChooseForJob(job) => Ok(encode(&core.choose_for_job(job).await?)),
+        AgentCall::ChooseForJob(job) => Ok(encode(&core.choose_for_job(job, token).await?)),
 
         AgentCall::RotateKey(options) => Ok(encode(&core.rotations().start(options)?)),
         AgentCall::WaitForRotation(last) => Ok(encode(&core.rotations().wait(last.id, last.steps).await?)),
