@@ -2,7 +2,7 @@
 
 use serfdom_client::remote::maintenance::{drain, undrain};
 use serfdom_client::remote::members::DRAINED_TAG;
-use serfdom_client::remote::services::set_drained;
+use serfdom_client::remote::services::{Selection, instances, set_drained};
 use serfdom_client::remote::wire::DRAIN_TIMEOUT;
 
 use super::*;
@@ -29,7 +29,8 @@ pub(crate) const COMMAND: Command = Command {
     ],
     has_trailing_flags: true,
     document: r#"{"drained": true}"#,
-    output: "The command ends when the tag has been gossiped. Proxies follow a moment later.",
+    output: "The command ends when the tag has been gossiped. Proxies follow a moment later.\n\
+        On a terminal, it warns if a drained service has no other available instance.",
     failure: "The tags together are too long, the node has no such service, or the agent was not reached. With -node, \
         also if the member is unknown, does not answer, or accepts no remote drains.",
     examples: &[
@@ -58,15 +59,52 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
             return Err(Failure::Usage("Write `serf drain on` or `serf drain off`.".into()));
         }
     };
+
+    // Earlier agents have only the last two requests.
     if has_node_or_reason {
-        return drain_member(drained, flags, out).await;
+        drain_member(drained, flags, out).await?;
+    } else if let Some(id) = flags.given_text("service") {
+        drain_service(&id, drained, flags, out).await?;
+    } else {
+        drain_node(drained, flags, out).await?;
     }
 
-    // Earlier agents have only these requests.
-    if let Some(id) = flags.given_text("service") {
-        return drain_service(&id, drained, flags, out).await;
+    // The drain has succeeded, also if the agent cannot list services.
+    if drained
+        && out.is_terminal
+        && let Ok(Some(names)) = timeout(TIMEOUT, unavailable_services(flags)).await
+    {
+        for name in names {
+            info::warn(&format!("the service '{name}' has no other available instance"));
+        }
     }
+    Ok(())
+}
 
+/// The services of the drained instances that have no other available one. The agent need not list the drain yet.
+async fn unavailable_services(flags: &Flags) -> Option<Vec<String>> {
+    let agent = reconnect(flags).await.ok()?;
+    let id = flags.given_text("service");
+    let node = match flags.given_text("node") {
+        Some(node) => node,
+        None => node_name(&agent).await.ok()?.to_string(),
+    };
+
+    let all = instances(&agent, &Selection::default()).await.ok()?;
+    let (drained, others): (Vec<_>, Vec<_>) =
+        all.iter().partition(|it| it.node == node && id.as_ref().is_none_or(|id| *id == it.id));
+
+    let mut names = Vec::new();
+    for name in drained.iter().map(|instance| &instance.name) {
+        let has_other = others.iter().any(|other| other.available && other.name.eq_ignore_ascii_case(name));
+        if !has_other && !names.contains(name) {
+            names.push(name.clone());
+        }
+    }
+    Some(names)
+}
+
+async fn drain_node(drained: bool, flags: &Flags, out: &mut Output) -> Result {
     let set = drained.then_some((DRAINED_TAG, "true")).into_iter().collect();
     let agent = connect(flags).await?;
     agent.tags(set, vec![DRAINED_TAG.into()]).await.map_err(failed("Error setting tags"))?;

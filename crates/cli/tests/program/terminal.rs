@@ -128,6 +128,27 @@ fn members_say_what_is_wrong_and_stay_alive_in_a_pipe() {
 }
 
 #[test]
+fn drain_warns_of_each_service_without_another_instance() {
+    let [a, b] = ["a", "b"].map(|name| Agent::started(Program::Ours, name, &[]));
+    b.join(&a);
+    run(&a, "services register -name=web -port=80");
+    run(&a, "services register -name=db -port=5432");
+    run(&b, "services register -name=web -port=80");
+    wait_screen(&a, "services", "2 of 2");
+
+    let warned = |line| {
+        let shown = screen(&a.rpc, line);
+        assert!(shown.ends_with("(0)"), "{shown}");
+        ["db", "web"].map(|name| shown.contains(&format!("'{name}' has no other available instance")))
+    };
+    assert_eq!(warned("drain -service=web on"), [false, false]);
+    assert_eq!(warned("drain on"), [true, false]);
+    wait_screen(&a, "services", "1 of 2");
+    assert_eq!(warned("drain -node=b"), [false, true]);
+    assert_eq!(warned("drain off"), [false, false]);
+}
+
+#[test]
 fn members_of_hashicorp_agent_say_what_their_tags_have() {
     if !hashicorp_serf_is_installed() {
         return;
