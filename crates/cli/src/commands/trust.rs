@@ -36,7 +36,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::list("value", "PATTERN").help("Allow writing and deleting the values with this key."),
         Flag::list("event", "PATTERN").help("Allow sending the events with this name."),
         Flag::list("query", "PATTERN").help("Allow sending the queries with this name."),
-        Flag::list("maintain", "PATTERN").help("Allow draining and restarting the members with this name."),
+        Flag::list("maintain", "PATTERN").help("Allow draining and restarting the members with this name, and setting their weights."),
         Flag::switch("force").help(
             "Take rights from a role in use, collect while a member is down, or replace the admin key of a cluster.",
         ),

@@ -216,8 +216,8 @@ pub static GROUPS: &[Group] = &[
         agent("tls_cert_file", Type::Text, "PEM file with the certificate for [TLS](security.md#tls) on `http_addr` and `consul_addr`")
             .verbatim().reloads(),
         agent("tls_key_file", Type::Text, "PEM file with the private key of that certificate").verbatim().reloads(),
-        agent("disable_remote_maintenance", Type::Boolean, "reject [drains and restarts](security.md#remote-maintenance) that other members request")
-            .reloads().switch("disable-remote-maintenance", "Reject the drains and restarts that other members request."),
+        agent("disable_remote_maintenance", Type::Boolean, "reject [drains, weights and restarts](security.md#remote-maintenance) that other members request")
+            .reloads().switch("disable-remote-maintenance", "Reject the drains, weights and restarts that other members request."),
     ] },
     Group { title: "Storage", rows: &[
         node("data_dir", Text("path", |c, path| assign(&mut c.data_dir, Some(path.into()))),
