@@ -122,6 +122,24 @@ def truncated_answer_comes_over_tcp_from_the_second_server(serf, dns):
     configure(dns)
 
 
+def flaw_of_the_resolver_file_is_named(serf, dns):
+    dns.stop()
+    node = Agent(serf, "alone")
+    for content, flaw in [
+        (b"", "has no valid line"),
+        (b"search a\rnameserver 127.0.0.2\r", "must be saved as ASCII"),
+        ("nameserver 127.0.0.2\n".encode("utf-16"), "must be saved as ASCII"),
+        ("search a\nnameserver 127.0.0.2\n".encode("utf-8-sig"), "must be saved as ASCII"),
+        (b"nameserver 127.0.0.2\n  search a\n", "has a space before 'search'"),
+    ]:
+        Path("resolv.conf").write_bytes(content)
+        assert f"/etc/resolv.conf {flaw}" in node.command(f"doctor dnssrv+{NAME}").stdout
+
+    configure(dns)
+    assert "; /etc/resolv.conf" not in node.command(f"doctor dnssrv+{NAME}").stdout
+    stop(node)
+
+
 def new_records_heal_a_split_and_replace_lost_members(serf, dns):
     first, second, third = (Agent(serf, name) for name in ("first", "second", "third"))
     dns.serve(first.record("example"))
@@ -163,6 +181,7 @@ def test(serf):
     slow = Agent(serf, "slow", "'-retry-join=exec=./slow --token=s3cret' -retry-interval=1s")
 
     for case in [
+        flaw_of_the_resolver_file_is_named,
         lookup_is_repeated_until_the_server_has_records,
         truncated_answer_comes_over_tcp_from_the_second_server,
         new_records_heal_a_split_and_replace_lost_members,

@@ -14,6 +14,8 @@ const SERVERS_MAX: usize = 3;
 pub(super) struct ResolvConf {
     /// Never empty.
     pub(super) servers: Vec<SocketAddr>,
+    /// What in the file may explain a failed lookup.
+    pub(super) flaw: Option<&'static str>,
     /// The wait for one server.
     pub(super) timeout: Duration,
     /// How often each server is asked.
@@ -38,6 +40,7 @@ impl ResolvConf {
         let domains = domains.split_whitespace().map(|domain| domain.trim_matches('.').to_owned());
         let mut conf = Self {
             servers: Vec::new(),
+            flaw: flaw_in_form(text),
             timeout: Duration::from_secs(5),
             attempts: 2,
             is_tcp_only: false,
@@ -57,6 +60,7 @@ impl ResolvConf {
         conf.servers.truncate(SERVERS_MAX);
         if conf.servers.is_empty() {
             conf.servers.push((Ipv4Addr::LOCALHOST, DNS_PORT).into());
+            conf.flaw.get_or_insert("has no valid line 'nameserver ADDRESS'");
         }
         conf
     }
@@ -83,6 +87,20 @@ impl ResolvConf {
         let position = if name.matches('.').count() >= self.ndots { 0 } else { names.len() };
         names.insert(position, format!("{name}."));
         names
+    }
+}
+
+/// These forms are not corrected, because the C library misreads them too when it looks up the targets.
+fn flaw_in_form(text: &str) -> Option<&'static str> {
+    let is_indented_search =
+        |line: &str| line != line.trim_start() && line.trim_start().starts_with("search");
+
+    if text.contains(['\u{feff}', '\0', '\r']) {
+        Some("must be saved as ASCII, with Unix line ends")
+    } else if text.lines().any(is_indented_search) {
+        Some("has a space before 'search', so that line is ignored")
+    } else {
+        None
     }
 }
 

@@ -39,7 +39,10 @@ pub(super) async fn look_up(name: &str, limit: Duration) -> Result<Vec<String>, 
 
     // The file can change while the agent runs.
     let conf = spawn_blocking(ResolvConf::read).await.map_err(|error| error.to_string())?;
-    timeout(limit, search(conf, name, port)).await.map_err(|_| format!("timed out after {limit:?}"))?
+    let cause = conf.flaw.map(|flaw| format!("; /etc/resolv.conf {flaw}")).unwrap_or_default();
+
+    let result = timeout(limit, search(conf, name, port)).await;
+    result.unwrap_or_else(|_| Err(format!("timed out after {limit:?}"))).map_err(|error| error + &cause)
 }
 
 /// Tries the names of the search list until one has records.
