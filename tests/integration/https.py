@@ -107,10 +107,10 @@ def curl_passes(url, keys):
     return run(f"curl --noproxy '*' -fs -o body {flags} {url}; echo $?") == "0\n"
 
 
-def first_results(serf, name, cases):
+def first_results(serf, name, cases, variables=""):
     checks = [{"name": f"c{n}", "http": url, "timeout": "50s", **keys} for n, (url, keys, _) in enumerate(cases)]
     write(f"{name}.json", json.dumps({"checks": checks}))
-    agent = start(name, f"env -u SSL_CERT_FILE -u SSL_CERT_DIR {serf} agent -bind=127.0.0.1 -config-file={name}.json")
+    agent = start(name, f"env -u SSL_CERT_FILE -u SSL_CERT_DIR {variables} {serf} agent -bind=127.0.0.1 -config-file={name}.json")
 
     def results():
         assert agent.poll() is None, "the agent has ended"
@@ -130,6 +130,9 @@ def test(serf):
     run("mount -t tmpfs none /etc/ssl/certs")
     [result] = first_results(serf, "without-roots", CASES[:1])
     assert "this system has no root certificates" in result, result
+
+    Path("saved.pem").write_text(Path("ca.pem").read_text(), encoding="utf-8-sig")
+    assert first_results(serf, "byte-order-mark", CASES[:1], "SSL_CERT_FILE=saved.pem") == ["passing"]
 
     run("cp ca.pem /etc/ssl/certs/ca-certificates.crt")
     for (url, keys, wanted), result in zip(CASES, first_results(serf, "agent", CASES)):

@@ -61,7 +61,7 @@ pub(crate) enum TlsError {
     ServerName(String),
     #[error("'tls_ca_file': {0}")]
     AuthorityFile(FileError),
-    #[error("'tls_ca_file': {}: {source}", .path.display())]
+    #[error("'tls_ca_file': {} has a PEM block that is incomplete or damaged", .path.display())]
     AuthorityPem { path: PathBuf, source: pem::Error },
     #[error(
         "'tls_ca_file': {} has no valid certificate; it must be a PEM file, with the line -----BEGIN CERTIFICATE-----",
@@ -168,7 +168,14 @@ fn system_roots() -> Result<Arc<AuthorityVerifier>, TlsError> {
         return Ok(roots.clone());
     }
 
-    let found = rustls_native_certs::load_native_certs();
+    let mut found = rustls_native_certs::load_native_certs();
+    // That crate skips a certificate after a byte order mark or indentation. It reports the other errors.
+    if let Some(path) = std::env::var_os("SSL_CERT_FILE") {
+        let mut skipped = read_certificates(path.as_ref()).unwrap_or_default();
+        skipped.retain(|certificate| !found.certs.contains(certificate));
+        found.certs.extend(skipped);
+    }
+
     let Some(roots) = AuthorityVerifier::new(found.certs) else {
         return Err(TlsError::NoRoots(found.errors.into_iter().next()));
     };
@@ -179,13 +186,14 @@ fn system_roots() -> Result<Arc<AuthorityVerifier>, TlsError> {
 }
 
 fn read_authority(path: &Path) -> Result<AuthorityVerifier, TlsError> {
+    AuthorityVerifier::new(read_certificates(path)?).ok_or_else(|| TlsError::NoAuthority(path.to_owned()))
+}
+
+fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let text = serfdom::text::pem(&files::read(path).map_err(TlsError::AuthorityFile)?);
 
     let certificates = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
-    let certificates =
-        certificates.map_err(|source| TlsError::AuthorityPem { path: path.to_owned(), source })?;
-
-    AuthorityVerifier::new(certificates).ok_or_else(|| TlsError::NoAuthority(path.to_owned()))
+    certificates.map_err(|source| TlsError::AuthorityPem { path: path.to_owned(), source })
 }
 
 /// Describes the error of a connection, with a remedy if it is one of TLS.

@@ -177,7 +177,10 @@ fn read(path: &Path, node: &Name, queues: &mut Queues) -> Result<(), Unusable> {
                 Some(entry) => queues.restore(entry),
                 None => damaged = damaged.or(Some(number)),
             },
-            Err(_) if is_torn || line.trim_ascii().is_empty() => {}
+            Err(_) if line.trim_ascii().is_empty() => {}
+            Err(_) if is_torn => {
+                log::info!(target: "agent", "dropped the incomplete last write of {}", path.display())
+            }
             Err(_) => damaged = damaged.or(Some(number)),
         }
     }

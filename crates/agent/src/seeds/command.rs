@@ -41,7 +41,8 @@ impl Listing {
     /// One invalid word rejects its line. Otherwise the other words of an error message would count as host names.
     fn parse(output: &[u8]) -> Self {
         let mut listing = Self::default();
-        for (index, line) in decode(output).text.lines().enumerate() {
+        let text = decode(output).text.replace("\r\n", "\n");
+        for (index, line) in text.split(['\n', '\r']).enumerate() {
             let content = line.split_once('#').map_or(line, |(content, _comment)| content);
             let words = content.split(is_separator).filter(|word| !word.is_empty());
 

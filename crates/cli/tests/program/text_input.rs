@@ -373,3 +373,38 @@ fn test_with_an_operator_in_quotes_is_a_handler() {
     }
     expect(check_variable("SERF_EVENT_HANDLERS", r#"[ "a" "b" ]"#), 1, "a comma or a colon is missing");
 }
+
+#[test]
+fn comment_in_a_list_of_seeds_ends_at_any_line_end() {
+    let seed = InProcess::start("seed", json!({}));
+    let mut agent = Agent::new(Program::Ours, "a", &["-retry-join=exec=cat seeds"]);
+    agent.write("seeds", &format!("# rack 1\r{}\r", seed.gossip));
+
+    agent.start(&[]);
+    seed.wait_status("a", "alive");
+}
+
+#[test]
+fn unusable_part_of_a_stored_file_is_logged_with_its_cause() {
+    let history = include_str!("../../../../compatibility/formats/history-log-1.jsonl");
+    for (file, content, cause) in [
+        ("services.log", "{\"format\":1}\n{\"serv", "incomplete last write of ./services.log"),
+        ("history.log", &history[..history.len() - 9], "incomplete last write of ./history.log"),
+        ("services.json", "{\"format\": 1,\u{a0}\"drained\": []}", "non-breaking space"),
+        ("consul-index.json", "\u{feff}{\"format\": 9, \"floor\": 1}", "it has format 9"),
+    ] {
+        let mut agent = Agent::new(Program::Ours, "a", &["-data-dir=.", "-consul-addr=:0"]);
+        agent.write(file, content);
+        agent.start(&[]);
+        agent.wait_log(cause);
+    }
+}
+
+#[test]
+fn cut_key_or_authority_is_an_error_with_its_cause() {
+    expect(check(&[("key", b"abcde")], &[], &["-encrypt-file=key"]), 1, "a whole key");
+
+    let config = br#"{"checks": [{"name": "a", "http": "https://localhost", "tls_ca_file": "ca"}]}"#;
+    let files: [(&str, &[u8]); 2] = [("a.json", config), ("ca", b"-----BEGIN CERTIFICATE-----\nMIIB")];
+    expect(check(&files, &[], &["-config-file=a.json"]), 1, "ca has a PEM block that is incomplete");
+}

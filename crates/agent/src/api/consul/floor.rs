@@ -6,12 +6,14 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
+use serfdom::text::json::describe;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use super::revision::FINGERPRINTS;
 use crate::support::files;
 use crate::support::logging::log_limiter::LogLimiter;
+use crate::support::text::printable;
 
 const FILE_NAME: &str = "consul-index.json";
 const FORMAT: u32 = 1;
@@ -42,11 +44,11 @@ impl Floor {
     pub(super) fn stored_in(data_dir: &Path) -> Self {
         let (floor, path) = (Self::default(), data_dir.join(FILE_NAME));
         match read(&path) {
-            Some(stored) => floor.raise(stored),
-            None if path.exists() => {
-                log::warn!(target: "agent.http", "cannot use {}, so Consul's indexes start again", path.display());
+            Ok(stored) => floor.raise(stored),
+            Err(cause) if path.exists() => {
+                log::warn!(target: "agent.http", "cannot use {}, so Consul's indexes start again: {}", path.display(), printable(&cause));
             }
-            None => {}
+            Err(_) => {}
         }
 
         tokio::spawn(store(path, floor.reserved.subscribe()));
@@ -82,9 +84,14 @@ impl Floor {
     }
 }
 
-fn read(path: &Path) -> Option<u64> {
-    let stored: Stored = serde_json::from_slice(&files::read(path).ok()?).ok()?;
-    (stored.format == FORMAT).then_some(stored.floor)
+fn read(path: &Path) -> Result<u64, String> {
+    let text = files::read_text(path).map_err(|error| error.to_string())?.text;
+    match serde_json::from_str(&text).map_err(|error| describe(&text, &error))? {
+        Stored { format: FORMAT, floor } => Ok(floor),
+        Stored { format, .. } => {
+            Err(format!("it has format {format}, and this program reads format {FORMAT}"))
+        }
+    }
 }
 
 /// Writes each new floor. Ends with the API.

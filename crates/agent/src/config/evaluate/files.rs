@@ -60,9 +60,15 @@ pub(super) fn configured_key(collector: &mut Collector, settings: &Settings) -> 
         Ok(bytes) if bytes.is_empty() => None,
         Ok(bytes) => Some(bytes),
         Err(error) => {
-            // Without a remedy for the flag: scripts compare the last line.
-            let is_flag = collector.values().location("encrypt_key") == Some(&Location::Flag("encrypt"));
-            let remedy = if is_flag { None } else { keyring::mistake_in_key(&settings.encrypt_key) };
+            let mistake = keyring::mistake_in_key(&settings.encrypt_key);
+            let remedy = match collector.values().location("encrypt_key") {
+                // Scripts compare the last line.
+                Some(Location::Flag("encrypt")) => None,
+                Some(Location::Flag("encrypt-file")) => {
+                    mistake.or(Some("the file must have a whole key from `serf keygen`"))
+                }
+                _ => mistake,
+            };
             let text = format!("Invalid encryption key: {error}");
             collector.reject("encrypt_key", text, remedy.unwrap_or_default());
             None

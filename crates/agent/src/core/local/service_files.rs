@@ -228,7 +228,9 @@ fn replay<'a>(
         match serde_json::from_slice(line) {
             Ok(change) => drop(stored.apply(change)),
             // A crash has interrupted the last write, so no client has a confirmation of it.
-            Err(_) if !line.ends_with(b"\n") && !line.contains(&0) => {}
+            Err(_) if !line.ends_with(b"\n") && !line.contains(&0) => {
+                log::info!(target: "agent", "dropped the incomplete last write of {}", path.display());
+            }
             Err(_) if result.is_err() => {}
             Err(_) => {
                 let source = serde::de::Error::custom(format_args!("line {number} is no change of services"));

@@ -9,6 +9,7 @@ use std::ops::Not;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use serfdom::text::json::describe;
 
 use super::error::ReadError;
 use crate::checks::outcome::Outcome;
@@ -110,11 +111,15 @@ impl Header {
 
     /// Fails unless this program reads the format of the file at `path`.
     pub(super) fn decode(json: &[u8], path: &Path) -> Result<Self, ReadError> {
-        let damaged = |source| ReadError::Damaged { path: path.to_owned(), source };
+        let damaged = |cause: &str| ReadError::Damaged {
+            path: path.to_owned(),
+            source: serde::de::Error::custom(cause),
+        };
 
-        let header: Self = serde_json::from_slice(json).map_err(damaged)?;
+        let header: Self = serde_json::from_slice(json)
+            .map_err(|error| damaged(&describe(&String::from_utf8_lossy(json), &error)))?;
         match header.format {
-            0 => Err(damaged(serde::de::Error::custom("there is no format 0"))),
+            0 => Err(damaged("there is no format 0")),
             1..=FORMAT => Ok(header),
             found => Err(ReadError::Format { path: path.to_owned(), found, known: FORMAT }),
         }
