@@ -25,10 +25,11 @@ import threading
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
+from http.client import HTTPConnection
 from pathlib import Path
 
 import dns_client
-from local_agent import LocalAgent, until
+from local_agent import HOST, LocalAgent, free_port, until
 from pauses import Pings
 from simulated_cluster import SimulatedCluster
 
@@ -40,6 +41,7 @@ SIZE_MAX = 256 * 250
 # The number of services that fail at a time. The oldest one passes when a further one fails.
 FAILING = 20
 REST_SECONDS = 3
+SCRAPES = 10
 APPLICATIONS = ["api", "auth", "billing", "cart", "checkout", "images", "mail", "orders", "search", "stock"]
 SERVICES_TEMPLATE = """{% for s in services("web") %}
     server {{ s.node.hostname }} {{ s.endpoint }} weight {{ s.weight }} check
@@ -242,6 +244,16 @@ def verify(agent: LocalAgent, members: list[Member]) -> None:
         until(name, functools.partial(dns_client.resolve, agent.dns, name), addresses)
 
 
+def scrape(agent: LocalAgent) -> float:
+    """The seconds that one request for the metrics takes."""
+    start = time.monotonic()
+    with contextlib.closing(HTTPConnection(str(agent.settings["http_addr"]), timeout=10)) as connection:
+        connection.request("GET", "/metrics")
+        if b"serf_members" not in connection.getresponse().read():
+            raise SystemExit("the agent has sent no metrics")
+    return time.monotonic() - start
+
+
 def report(label: str, figures: str) -> None:
     print(f"  {label + ':':26}{figures}", flush=True)
 
@@ -278,6 +290,10 @@ def run_phases(agent: LocalAgent, cluster: SimulatedCluster, members: list[Membe
     report("pauses at a push/pull", pings.stop())
     report("memory after it", memory(agent))
 
+    pings = Pings(agent.gossip, agent.name)
+    report("longest scrape", f"{max(scrape(agent) for _ in range(SCRAPES)) * 1000:.1f} ms")
+    report("pauses at the scrapes", pings.stop())
+
     for line in agent.warnings()[:5]:
         report("log", line.strip())
 
@@ -289,6 +305,7 @@ def measure(program: str, size: int, options: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory() as directory, contextlib.closing(SimulatedCluster(members)) as cluster:
         settings: dict[str, object] = {
             "retry_join": [f"{cluster.seed.ip}:{cluster.port}"],
+            "http_addr": f"{HOST}:{free_port()}",
             "templates": [{"from": "servers.j2", "to": "servers"}],
         }
         agent = LocalAgent(program, Path(directory, "proxy"), settings)
