@@ -166,13 +166,14 @@ fn read(path: &Path, node: &Name, queues: &mut Queues) -> Result<(), Unusable> {
 
     let mut number = 1;
     let mut damaged = None;
+    let mut unknown = None;
     while let Some(line) = next_line(&mut reader)? {
         number += 1;
         // A crash has interrupted the last write.
         let is_torn = !line.ends_with(b"\n") && (line.len() as u64) < LINE_MAX;
 
         match serde_json::from_slice::<StoredEntry>(&line) {
-            Ok(stored) if !stored.is_known() => {}
+            Ok(stored) if !stored.is_known() => unknown = unknown.or(Some(number)),
             Ok(stored) => match stored.into_entry() {
                 Some(entry) => queues.restore(entry),
                 None => damaged = damaged.or(Some(number)),
@@ -183,6 +184,10 @@ fn read(path: &Path, node: &Name, queues: &mut Queues) -> Result<(), Unusable> {
             }
             Err(_) => damaged = damaged.or(Some(number)),
         }
+    }
+
+    if let Some(number) = unknown {
+        log::warn!(target: "agent", "{} has an unknown change or topic in line {number}; such entries are dropped", path.display());
     }
     damaged.map_or(Ok(()), |number| Err(Unusable::Damaged(number)))
 }

@@ -390,6 +390,7 @@ fn unusable_part_of_a_stored_file_is_logged_with_its_cause() {
     for (file, content, cause) in [
         ("services.log", "{\"format\":1}\n{\"serv", "incomplete last write of ./services.log"),
         ("history.log", &history[..history.len() - 9], "incomplete last write of ./history.log"),
+        ("history.log", &history.replace("membership", "Membership"), "unknown change or topic in line 2"),
         ("services.json", "{\"format\": 1,\u{a0}\"drained\": []}", "non-breaking space"),
         ("consul-index.json", "\u{feff}{\"format\": 9, \"floor\": 1}", "it has format 9"),
     ] {
