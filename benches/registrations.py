@@ -18,19 +18,11 @@ import tempfile
 import time
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
 
 from local_agent import HOST, LocalAgent, free_port, until
 
 # The pause between two DNS queries, in seconds. It is longer than a change takes, so that each change needs one query.
 POLL_PAUSE = 0.005
-
-
-class Cost(NamedTuple):
-    seconds: float
-    # What the agents have passed to `write`, which includes their logs but no sockets.
-    file_bytes: int
-    gossip_bytes: int
 
 
 class RejectedError(Exception):
@@ -67,17 +59,26 @@ def resolves(agent: LocalAgent, number: int) -> bool:
         return client.recv(512)[6:8] != bytes(2)
 
 
-def cost(agents: list[LocalAgent]) -> Cost:
-    ticks = file_bytes = gossip_bytes = 0
+def usage(agents: list[LocalAgent]) -> tuple[float, int]:
+    """The processor time in seconds, and the bytes that the agents have written to files and to TCP connections."""
+    ticks = written = 0
     for agent in agents:
         ticks += sum(map(int, Path(f"/proc/{agent.pid}/stat").read_text().rsplit(")", 1)[1].split()[11:13]))
-        file_bytes += int(Path(f"/proc/{agent.pid}/io").read_text().split("wchar:")[1].split()[0])
+        written += int(Path(f"/proc/{agent.pid}/io").read_text().split("wchar:")[1].split()[0])
+    return ticks / os.sysconf("SC_CLK_TCK"), written
 
+
+def traffic(agents: list[LocalAgent]) -> tuple[int, int]:
+    """The bytes of gossip in datagrams, and on streams."""
+    datagrams = streams = 0
+    for agent in agents:
         metrics = request(http.client.HTTPConnection(str(agent.settings["http_addr"])), "GET", "/metrics")
         for line in metrics.splitlines():
-            if line.startswith(("serf_gossip_datagrams_sent_bytes_total", "serf_gossip_connections_sent_bytes_total")):
-                gossip_bytes += int(line.split()[-1])
-    return Cost(ticks / os.sysconf("SC_CLK_TCK"), file_bytes, gossip_bytes)
+            if line.startswith("serf_gossip_datagrams_sent_bytes_total"):
+                datagrams += int(line.split()[-1])
+            elif line.startswith("serf_gossip_connections_sent_bytes_total"):
+                streams += int(line.split()[-1])
+    return datagrams, streams
 
 
 def measure(agents: list[LocalAgent], size: int, runs: int) -> str:
@@ -92,15 +93,18 @@ def measure(agents: list[LocalAgent], size: int, runs: int) -> str:
     for number in range(size):
         until(f"the name of service {number}", partial(resolves, agents[-1], number))
 
-    before = cost(agents)
+    # The metrics are read first and last, so that they do not count as usage.
+    before = (*traffic(agents), *usage(agents))
     for oldest in range(runs):
         request(api, "PUT", "/v1/agent/service/register", service(size + oldest))
         await_name(size + oldest, True)
         request(api, "PUT", f"/v1/agent/service/deregister/{service(oldest)['ID']}")
         await_name(oldest, False)
 
-    seconds, file_bytes, gossip_bytes = ((new - old) / runs for old, new in zip(before, cost(agents), strict=True))
-    return f"{seconds * 1e6:,.0f} | {file_bytes:,.0f} | {gossip_bytes:,.0f}"
+    used = usage(agents)
+    after = (*traffic(agents), *used)
+    datagrams, streams, seconds, written = ((new - old) / runs for old, new in zip(before, after, strict=True))
+    return f"{seconds * 1e6:,.0f} | {written - streams:,.0f} | {datagrams:,.0f} | {streams:,.0f}"
 
 
 def run(program: str, size: int, runs: int) -> str:
@@ -129,7 +133,8 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=500)
     options = parser.parse_args()
 
-    print("| other services | processor time, µs | written to files, bytes | gossip, bytes |\n|---:|---:|---:|---:|")
+    print("| other services | processor time, µs | files and API replies, bytes | datagrams, bytes | streams, bytes |")
+    print("|---:|---:|---:|---:|---:|")
     for size in map(int, options.sizes.split(",")):
         print(f"| {size:,} | {run(options.program, size, options.runs)} |", flush=True)
 
