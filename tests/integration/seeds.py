@@ -33,7 +33,8 @@ class Agent:
         until(f"{text!r} in {self.name}.log", lambda: text in Path(f"{self.name}.log").read_text())
 
     def command(self, words):
-        command = f"{self.program} {words} {self.rpc}"
+        name, _, arguments = words.partition(" ")
+        command = f"{self.program} {name} {self.rpc} {arguments}"
         return subprocess.run(command.split(), text=True, check=False, capture_output=True)
 
     def record(self, domain="second.test"):
@@ -134,6 +135,9 @@ def flaw_of_the_resolver_file_is_named(serf, dns):
     ]:
         Path("resolv.conf").write_bytes(content)
         assert f"/etc/resolv.conf {flaw}" in node.command(f"doctor dnssrv+{NAME}").stdout
+        # The system's resolver needs no server, so an empty file is no flaw for a host name.
+        joined = node.command("join seed.test")
+        assert (f"/etc/resolv.conf {flaw}" in joined.stdout + joined.stderr) == bool(content), joined
 
     configure(dns)
     assert "; /etc/resolv.conf" not in node.command(f"doctor dnssrv+{NAME}").stdout

@@ -2,8 +2,9 @@
 
 use serfdom::address::SourceEntry;
 use serfdom::text::clean;
-use serfdom::{Error, ExchangeError, JoinFailure, JoinFailures, Joined, Serf};
+use serfdom::{Error, ExchangeError, JoinFailure, JoinFailures, Joined, ResolveError, Serf};
 
+use crate::seeds::resolver_flaw;
 use crate::support::text::printable;
 
 /// Maximum number of addresses in the join of a client. Joins run one after another, so a long list would delay all
@@ -67,11 +68,18 @@ pub(crate) fn log_error(error: &Error) {
     log::warn!(target: "agent", "error joining: {}", on_one_line(error));
 }
 
-/// Escapes the texts of other members, and adds a hint to failures at [`RPC_PORT`].
+/// Escapes the texts of other members, and adds a hint to failed lookups and to failures at [`RPC_PORT`].
 pub(crate) fn with_hints(mut error: Error) -> Error {
     let Error::NotJoined(JoinFailures(failures)) = &mut error else { return error };
 
     for failure in failures {
+        // A lookup of SRV records has already named the flaw.
+        if let JoinFailure::Resolve { reason: ResolveError::Lookup { reason, .. }, .. } = failure
+            && let Some(flaw) = resolver_flaw().filter(|flaw| !reason.contains(flaw))
+        {
+            *reason += &format!("; {flaw}");
+        }
+
         let JoinFailure::Contact { address, reason } = failure else { continue };
         let mut text = printable(&reason.to_string());
         if address.port == RPC_PORT && !text.starts_with("dial ") {

@@ -14,6 +14,7 @@ use serfdom::proto::swim::Backoff;
 use serfdom::{ResolveError, SeedSource};
 use tokio::time::{Instant, sleep_until};
 
+pub(crate) use self::resolv_conf::resolver_flaw;
 use crate::support::shell::program;
 use crate::support::text::printable;
 

@@ -29,9 +29,7 @@ pub(super) struct ResolvConf {
 impl ResolvConf {
     /// Reads the file and the variables that override it. A missing file leaves the defaults.
     pub(super) fn read() -> Self {
-        let bytes = fs::read("/etc/resolv.conf").unwrap_or_default();
-        let text = String::from_utf8_lossy(&bytes);
-
+        let text = read_text();
         let options = env::var("RES_OPTIONS").unwrap_or_default();
         Self::parse(&format!("{text}\noptions {options}"), &system_search_domains(&text))
     }
@@ -88,6 +86,15 @@ impl ResolvConf {
         names.insert(position, format!("{name}."));
         names
     }
+}
+
+/// What in the file may explain a failed lookup of the system's resolver.
+pub(crate) fn resolver_flaw() -> Option<String> {
+    flaw_in_form(&read_text()).map(|flaw| format!("/etc/resolv.conf {flaw}"))
+}
+
+fn read_text() -> String {
+    String::from_utf8_lossy(&fs::read("/etc/resolv.conf").unwrap_or_default()).into_owned()
 }
 
 /// These forms are not corrected, because the C library misreads them too when it looks up the targets.
