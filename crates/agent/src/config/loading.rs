@@ -45,13 +45,30 @@ pub fn load(sources: &Sources, names: HostNames) -> Loaded {
 ///
 /// The first error in the sources, or in the settings of the node.
 pub fn cluster_config(sources: &Sources) -> Result<(Profile, serfdom::Config), Diagnostic> {
+    cluster_config_with_warnings(sources, drop)
+}
+
+/// Like [`cluster_config`], and passes each warning to `on_warning`.
+///
+/// # Errors
+///
+/// Those of [`cluster_config`].
+pub fn cluster_config_with_warnings(
+    sources: &Sources,
+    mut on_warning: impl FnMut(Diagnostic),
+) -> Result<(Profile, serfdom::Config), Diagnostic> {
     let mut collector = read::all(sources);
     let simulated = evaluate::simulated_node(&mut collector);
 
-    match collector.into_diagnostics().into_iter().find(Diagnostic::is_error) {
-        Some(error) => Err(error),
-        None => Ok(simulated),
+    for diagnostic in collector.into_diagnostics() {
+        if diagnostic.is_error() {
+            return Err(diagnostic);
+        }
+        if diagnostic.kind == Kind::Warning {
+            on_warning(diagnostic);
+        }
     }
+    Ok(simulated)
 }
 
 impl Loaded {

@@ -47,7 +47,7 @@ pub use self::evaluated::{Config, RpcAddress};
 #[doc(hidden)]
 #[expect(deprecated)]
 pub use self::keys::flag_default;
-pub use self::loading::{Loaded, cluster_config, load};
+pub use self::loading::{Loaded, cluster_config, cluster_config_with_warnings, load};
 pub use self::profile::Profile;
 pub use self::service::ServiceSettings;
 pub use self::settings::Settings;

@@ -161,7 +161,10 @@ fn read(path: &Path, node: &Name, queues: &mut Queues) -> Result<(), Unusable> {
     }
     let mut reader = BufReader::new(File::open(path)?);
 
-    let Some(first) = next_line(&mut reader)? else { return Ok(()) };
+    let Some(first) = next_line(&mut reader)? else {
+        log::info!(target: "agent", "{} is empty; the history begins again", path.display());
+        return Ok(());
+    };
     *queues = Queues::with_dropped(decode_header(&first, node)?.dropped);
 
     let mut number = 1;

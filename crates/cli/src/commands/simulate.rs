@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::Write;
 
 use serfdom::ConfigError;
-use serfdom_agent::config::{Profile, Sources, cluster_config};
+use serfdom_agent::config::{Diagnostic, Profile, Sources, cluster_config_with_warnings};
 use serfdom_sim::measure::{Forecast, Measured, Spread, push_pull_interval};
 use serfdom_sim::parallel::{default_jobs, par_map};
 use serfdom_sim::{Latency, Link};
@@ -211,8 +211,9 @@ impl Simulation {
         let files = flags.list(&["config-file", "config-dir"]).into_iter().map(Into::into).collect();
         let profile = flags.given("profile").map(|profile| ("profile", "profile", profile));
         let sources = Sources { files, flags: profile.into_iter().collect(), ..Sources::default() };
-        let (profile, config) =
-            cluster_config(&sources).map_err(|it| failed("Error")(it.startup_message()))?;
+        let warn = |warning: Diagnostic| error_line(&escape_control(warning.to_string()));
+        let (profile, config) = cluster_config_with_warnings(&sources, warn)
+            .map_err(|it| failed("Error")(it.startup_message()))?;
         let most = config.serf.gossip.limits.max_members;
         if nodes > most {
             let reason = format!("The configuration allows {most} members ('gossip.max_members')");

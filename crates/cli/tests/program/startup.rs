@@ -323,7 +323,9 @@ fn failed_start_reports_cause_and_remedy() {
     agent.write("key.json", r#"["MDEyMzQ1Njc4OWFiY2RlZg=="]"#);
     agent.write("facility.json", r#"{"enable_syslog": true, "syslog_facility": "moon"}"#);
     let long = format!("-tag=a={}", "x".repeat(600));
-    let keyring = "(-keyring-file: it must be a readable file with a JSON list of keys from `serf keygen`";
+    let keyring = |file| {
+        format!("(-keyring-file: {file} must be a readable file with a JSON list of keys from `serf keygen`")
+    };
     for (flags, reason, what) in [
         (
             &["-iface=nope0"][..],
@@ -358,20 +360,24 @@ fn failed_start_reports_cause_and_remedy() {
         (
             &["-keyring-file=missing.json"],
             &format!("{SETUP}stat missing.json: no such file or directory"),
-            keyring,
+            &keyring("missing.json"),
         ),
-        (&["-keyring-file=none.json"], &format!("{SETUP}Keyring file contains no keys"), keyring),
+        (
+            &["-keyring-file=none.json"],
+            &format!("{SETUP}Keyring file contains no keys"),
+            &keyring("none.json"),
+        ),
         (
             &["-keyring-file=three.json"],
             &format!(
                 "{SETUP}Failed to decode keyring file: invalid type: integer `3`, expected a sequence at line 1 column 1"
             ),
-            keyring,
+            &keyring("three.json"),
         ),
         (
             &["-keyring-file=short.json"],
             &format!("{SETUP}Failed to restore keyring: key size must be 16, 24 or 32 bytes"),
-            keyring,
+            &keyring("short.json"),
         ),
         (
             &["-keyring-file=key.json", "-encrypt=MDEyMzQ1Njc4OWFiY2RlZg=="],
@@ -383,7 +389,7 @@ fn failed_start_reports_cause_and_remedy() {
             &format!(
                 "{SETUP}Failed to decode tags file: invalid type: integer `3`, expected a map at line 1 column 1"
             ),
-            "(-tags-file: it must be a readable file with an object of strings, such as {\"role\": \"web\"})",
+            "(-tags-file: three.json must be a readable file with an object of strings, such as {\"role\": \"web\"})",
         ),
         (
             &["-tags-file=three.json", "-tag=a=b"],

@@ -129,6 +129,44 @@ fn keyring_and_tags_file_are_read_in_the_encodings_of_windows() {
 }
 
 #[test]
+fn guessed_encoding_of_a_stored_file_is_logged() {
+    let exclusion = b"{\"format\": 1, \"exclusion\": {\"excluded\": [\"Z\xfcrich\"], \"is_complete\": true}}";
+    let services = b"{\"format\": 1, \"registered\": [], \"failing\": {}, \"drained\": [\"Z\xfcrich\"]}";
+    for (file, content) in [("ring.exclusion", &exclusion[..]), ("services.json", services)] {
+        let mut agent = Agent::new(Program::Ours, "a", &["-data-dir=.", "-keyring-file=ring"]);
+        agent.write("ring", &format!("[\"{}\"]", KEYS[0]));
+        std::fs::write(agent.path(file), content).expect("a file");
+        agent.start(&[]);
+        agent.wait_log(&format!("{file}: the file is not UTF-8"));
+    }
+}
+
+#[test]
+fn error_names_the_tags_file_or_keyring_of_a_configuration() {
+    for key in ["tags_file", "keyring_file"] {
+        let config = format!(r#"{{"{key}": "stored.json"}}"#);
+        let files: [(&str, &[u8]); 2] = [("a.json", config.as_bytes()), ("stored.json", b"{")];
+        expect(check(&files, &[], &["-config-file=a.json"]), 1, "stored.json must be a readable file");
+    }
+}
+
+#[test]
+fn simulation_warns_of_doubtful_parts_of_a_configuration() {
+    let directory = Directory::new();
+    let simulate = |content: &[u8]| {
+        directory.write("a.json", content);
+        let arguments = ["simulate", "-nodes=2", "-runs=1", "-rest=1s", "-config-file=a.json"];
+        let out = Command::new(Program::Ours.path()).args(arguments).current_dir(directory.path()).output();
+        let out = out.expect("the program starts");
+        (out.status.code().expect("it exits"), String::from_utf8_lossy(&out.stderr).into_owned())
+    };
+
+    expect(simulate(b"{\"tags\": {\"city\": \"Z\xfcrich\"}}"), 0, "Windows-1252");
+    expect(simulate(br#"{} {"profile": "wan"}"#), 0, "is ignored");
+    assert_eq!(simulate(br#"{"profile": "wan"}"#), (0, String::new()));
+}
+
+#[test]
 fn error_names_what_json_does_not_allow() {
     for (text, cause) in [
         ("{\n // web\n \"node_name\": \"a\"}", "comments"),
@@ -390,6 +428,7 @@ fn unusable_part_of_a_stored_file_is_logged_with_its_cause() {
     for (file, content, cause) in [
         ("services.log", "{\"format\":1}\n{\"serv", "incomplete last write of ./services.log"),
         ("history.log", &history[..history.len() - 9], "incomplete last write of ./history.log"),
+        ("history.log", "", "./history.log is empty"),
         ("history.log", &history.replace("membership", "Membership"), "unknown change or topic in line 2"),
         ("services.json", "{\"format\": 1,\u{a0}\"drained\": []}", "non-breaking space"),
         ("consul-index.json", "\u{feff}{\"format\": 9, \"floor\": 1}", "it has format 9"),

@@ -38,8 +38,9 @@ pub(super) fn load_tags(collector: &mut Collector, settings: &Settings, tags: &m
         return collector.report(Kind::Warning, "tags_file", error, effect);
     }
 
-    let remedy = "it must be a readable file with an object of strings, such as {\"role\": \"web\"}";
-    let Some(file) = collector.ok_or_report(Kind::Setup, "tags_file", loaded, remedy) else {
+    let content = "an object of strings, such as {\"role\": \"web\"}";
+    let remedy = format!("{} must be a readable file with {content}", path.display());
+    let Some(file) = collector.ok_or_report(Kind::Setup, "tags_file", loaded, &remedy) else {
         return;
     };
     *tags = file.tags;
@@ -90,9 +91,10 @@ pub(super) fn keys(collector: &mut Collector, settings: &Settings, configured: O
         let will_be_created = configured.is_some() && keyring::is_missing(path);
         if !will_be_created {
             let loaded = keyring::load_keyring(path);
-            let remedy = "it must be a readable file with a JSON list of keys from `serf keygen`";
+            let content = "a JSON list of keys from `serf keygen`";
+            let remedy = format!("{} must be a readable file with {content}", path.display());
             let keys =
-                collector.ok_or_report(Kind::Setup, "keyring_file", loaded, remedy).unwrap_or_default();
+                collector.ok_or_report(Kind::Setup, "keyring_file", loaded, &remedy).unwrap_or_default();
             if let Some(configured) = configured {
                 note_unused_key(collector, path, &keys, &configured);
             }

@@ -73,7 +73,12 @@ impl ExclusionFile {
         serfdom::files::remove_leftovers(&path);
 
         let content = match files::read_text(&path) {
-            Ok(file) => decode(&file.text).map(Some),
+            Ok(file) => {
+                if let Some(warning) = file.warning() {
+                    log::warn!(target: "agent", "{}: {warning}", path.display());
+                }
+                decode(&file.text).map(Some)
+            }
             Err(error) if error.source.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(Unusable::File(error)),
         };

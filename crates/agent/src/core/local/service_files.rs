@@ -57,6 +57,8 @@ struct Content {
     /// Whether the log follows another document, and is not used.
     is_log_outdated: bool,
     damage: Vec<ReadError>,
+    /// Present if the encoding of the document is a guess.
+    warning: Option<&'static str>,
 }
 
 impl ServiceFiles {
@@ -77,6 +79,9 @@ impl ServiceFiles {
                     .filter(|path| path.exists())
                     .map(|path| UnusedFile::copied(path)),
             );
+        }
+        if let Some(warning) = content.warning {
+            log::warn!(target: "agent", "{}: {warning}", document.display());
         }
         if content.is_log_outdated {
             unused.push(UnusedFile::outdated(&log, &document));
@@ -184,10 +189,11 @@ fn read(document: &Path, log: &Path) -> Result<Content, ReadError> {
 
     let mut found = None;
     if let Some(bytes) = read_if_present(document)? {
-        let text = decode(&bytes).text;
-        if let Some(stored) = content.unless_damaged(Stored::decode(&text, document))? {
+        let file = decode(&bytes);
+        if let Some(stored) = content.unless_damaged(Stored::decode(&file.text, document))? {
             content.stored = stored;
-            found = Some(hash(&text));
+            content.warning = file.warning();
+            found = Some(hash(&file.text));
         }
     }
 
