@@ -135,7 +135,7 @@ def flaw_of_the_resolver_file_is_named(serf, dns):
     ]:
         Path("resolv.conf").write_bytes(content)
         assert f"/etc/resolv.conf {flaw}" in node.command(f"doctor dnssrv+{NAME}").stdout
-        # The system's resolver needs no server, so an empty file is no flaw for a host name.
+        # Host names can come from /etc/hosts, so the join does not blame an empty file.
         joined = node.command("join seed.test")
         assert (f"/etc/resolv.conf {flaw}" in joined.stdout + joined.stderr) == bool(content), joined
 

@@ -1,5 +1,7 @@
 //! One join, with its log lines and hints. Clients and the tasks that join by themselves share it.
 
+use std::cell::LazyCell;
+
 use serfdom::address::SourceEntry;
 use serfdom::text::clean;
 use serfdom::{Error, ExchangeError, JoinFailure, JoinFailures, Joined, ResolveError, Serf};
@@ -72,10 +74,12 @@ pub(crate) fn log_error(error: &Error) {
 pub(crate) fn with_hints(mut error: Error) -> Error {
     let Error::NotJoined(JoinFailures(failures)) = &mut error else { return error };
 
+    let flaw = LazyCell::new(resolver_flaw);
     for failure in failures {
-        // A lookup of SRV records has already named the flaw.
         if let JoinFailure::Resolve { reason: ResolveError::Lookup { reason, .. }, .. } = failure
-            && let Some(flaw) = resolver_flaw().filter(|flaw| !reason.contains(flaw))
+            && let Some(flaw) = &*flaw
+            // A lookup of SRV records has already named the flaw.
+            && !reason.contains(flaw)
         {
             *reason += &format!("; {flaw}");
         }
