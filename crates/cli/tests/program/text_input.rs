@@ -151,6 +151,12 @@ fn error_names_the_tags_file_or_keyring_of_a_configuration() {
 }
 
 #[test]
+fn warning_names_a_damaged_tags_file_in_the_data_directory() {
+    let checked = check(&[("stored.json", b"{")], &[], &["-data-dir=.", "-tags-file=./stored.json"]);
+    expect(checked, 0, "warning: ./stored.json: Failed to decode");
+}
+
+#[test]
 fn simulation_warns_of_doubtful_parts_of_a_configuration() {
     let directory = Directory::new();
     let simulate = |content: &[u8]| {

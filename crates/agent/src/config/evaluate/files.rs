@@ -35,7 +35,7 @@ pub(super) fn load_tags(collector: &mut Collector, settings: &Settings, tags: &m
         && let Some(error) = tags::damage(path)
     {
         let effect = "the agent will keep the file aside, and start without its tags and its drain";
-        return collector.report(Kind::Warning, "tags_file", error, effect);
+        return collector.report(Kind::Warning, "tags_file", format!("{}: {error}", path.display()), effect);
     }
 
     let content = "an object of strings, such as {\"role\": \"web\"}";
