@@ -1,0 +1,139 @@
+"""The faults of a round. The admin never loses its disk, and the seeds keep their addresses."""
+
+import json
+import shutil
+import signal
+import time
+
+from testbed.cluster import SEED_COUNT, SITES
+from testbed.machine import Machine
+
+from ordeal_parts.polling import lasting_problems
+from ordeal_parts.workload import Workload
+
+
+class Faults:
+    """Each public method is a fault. A change of their order changes the meaning of all seeds."""
+
+    def __init__(self, workload: Workload) -> None:
+        self.cluster = workload.cluster
+        self.random = workload.random
+        self.ledger = workload.ledger
+        self.note = workload.journal.note
+        self.command = workload.command
+
+    def kill(self) -> None:
+        self.cluster.stop(self._pick("kill -9"))
+
+    def term(self) -> None:
+        self.cluster.stop(self._pick("SIGTERM"), signal.SIGTERM)
+
+    def leave(self) -> None:
+        self.cluster.stop(self._pick("leave"), signal.SIGINT)
+
+    def freeze(self) -> None:
+        for machine in self._pick("SIGSTOP"):
+            machine.send(signal.SIGSTOP)
+
+    def reboot(self) -> None:
+        how = self.random.choice((signal.SIGINT, signal.SIGKILL))
+        self.cluster.reboot(self._pick(f"reboot with {how.name}"), how)
+
+    def restart(self) -> None:
+        for machine in self._pick("restart up to three of")[:3]:
+            self.command(machine, "restart", "-timeout=15s")
+
+    def restart_cluster(self) -> None:
+        batch = 1 + len(self.cluster.machines) // 10
+        self.command(self.cluster.admin, "restart -cluster", f"-timeout=15s -at-a-time={batch}")
+
+    def churn(self) -> None:
+        self._replace(self._pick("replace", spare=SEED_COUNT))
+
+    def reuse(self) -> None:
+        self._replace(self._pick("replace at the same address", spare=SEED_COUNT), same_address=True)
+
+    def burst(self) -> None:
+        count = self.random.randint(2, min(20, len(self.cluster.machines)))
+        extra = [self.cluster.add("spot") for _ in range(count)]
+        self.note(f"scale out by {extra}, and in again without a leave")
+        self.cluster.start(extra)
+        time.sleep(self.random.choice((0, 5)))
+        self.cluster.destroy(extra)
+
+    def move(self) -> None:
+        for machine in self._pick("new address for", spare=SEED_COUNT):
+            self.cluster.move(machine)
+
+    def wipe(self) -> None:
+        for machine in self._pick("wipe", spare=1):
+            self.cluster.power_off([machine])
+            shutil.rmtree(f"{machine.name}/data")
+            machine.is_drained = machine.has_job = False
+            self.ledger.lose_disks([machine])
+            self.cluster.start([machine])
+
+    def partition(self) -> None:
+        self.cluster.cut_off(self._pick("cut off"))
+
+    def one_way(self) -> None:
+        self.cluster.cut_off(self._pick("drop all packets from"), one_way=True)
+
+    def site(self) -> None:
+        site = self.random.choice(SITES)
+        machines = [machine for machine in self.cluster.machines if machine.settings.get("site") == site]
+        self.note(f"cut off the site {site}: {machines}")
+        self.cluster.cut_off(machines)
+
+    def blackout(self) -> None:
+        lost = self._pick("power off all machines, and replace", spare=SEED_COUNT)
+        self.cluster.power_off(self.cluster.machines)
+        self._replace(lost)
+
+    def rotate(self) -> None:
+        self._change_key("keys -rotate")
+
+    def revoke(self) -> None:
+        # The spot machines share an invitation, so they cannot be revoked one by one.
+        named = [machine for machine in self.cluster.machines[SEED_COUNT:] if machine.name.startswith("n")]
+        if not named:
+            return
+
+        victim = self.random.choice(named)
+        if self.cluster.has_roles:
+            self._change_key("revoke", victim.name)
+        else:
+            self._change_key("keys -rotate", f"-exclude={victim}")
+        self.note(f"replace {victim}")
+        self._replace([victim])
+
+    def _pick(self, action: str, spare: int = 0) -> list[Machine]:
+        """Chooses up to half of the running machines, but none of the first `spare`."""
+        pool = [machine for machine in self.cluster.running if machine not in self.cluster.machines[:spare]]
+        count = self.random.randint(1, max(1, len(pool) // 2))
+        chosen = self.random.sample(pool, min(len(pool), count))
+        self.note(f"{action} {chosen}")
+        return chosen
+
+    def _replace(self, machines: list[Machine], same_address: bool = False) -> None:
+        self.cluster.destroy(machines)
+        self.ledger.lose_disks(machines)
+        self.cluster.start([self.cluster.add("spot", old.host if same_address else None) for old in machines])
+
+    def _change_key(self, command: str, arguments: str = "") -> None:
+        """A machine that has left or not yet joined would miss the key and need an operator, so all must be there."""
+        cluster = self.cluster
+
+        def unlisted() -> list[str]:
+            statuses = cluster.admin.statuses()
+            return [machine.name for machine in cluster.machines if statuses.get(machine.name) != "alive"]
+
+        if cluster.network.is_cut or cluster.running != cluster.machines or lasting_problems(unlisted, 15):
+            self.note(f"no `serf {command}`, because a machine is away")
+            return
+
+        self.command(cluster.admin, command, arguments)
+        cluster.key = json.loads(cluster.admin.read("keyring"))[0]
+
+
+FAULTS = [name for name in vars(Faults) if not name.startswith("_")]
