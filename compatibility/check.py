@@ -20,6 +20,7 @@ WORKSPACE = HERE.parent
 RELEASES = {
     "48e933f": "c3c305ad1b9b45479346b9c11a3caf72bfe716bff90245a6704e959fba177faa",
     "f899fae4": "b77b5c079cc4726ae66f447cd11e76000c47ac942a5f160aa489a351b8b7574a",
+    "f5379f16": "53b28a6f1b2eb3d73a5961619614f4caa0f70fb81a15450e66f37c187c5c7c07",
 }
 
 
@@ -31,9 +32,11 @@ def digest(directory: Path) -> str:
 
 def observe_program(path: Path, baseline: Sections | None) -> Sections:
     # The check of the crates works without the package msgpack.
+    import access
     import cluster
     import discovery
     import flags
+    import operations
     import settings
     import stored
     from program import Program
@@ -44,6 +47,9 @@ def observe_program(path: Path, baseline: Sections | None) -> Sections:
         lambda program: cluster.observe(program, baseline),
         discovery.observe,
         lambda program: {"stored files": set(stored.observe(program, HERE / "f899fae4/stored"))},
+        lambda program: {"stored cluster": set(stored.observe_cluster(program, HERE / "f5379f16/stored"))},
+        operations.observe,
+        lambda program: access.observe(program, HERE / "f5379f16/issued"),
     ]
     sections: Sections = {}
     for scenario in scenarios:
@@ -91,7 +97,7 @@ def main() -> int:
 
     breaks = facts.breaks(baseline, current, equivalents())
     total = sum(map(len, baseline.values()))
-    summary = f"{arguments.part}: {total - len(breaks)} of {total} facts of the releases {' and '.join(RELEASES)} hold"
+    summary = f"{arguments.part}: {total - len(breaks)} of {total} facts of the releases {', '.join(RELEASES)} hold"
     print(*breaks, summary, sep="\n")
     if breaks:
         print("Restore the lines with '-', and deprecate what is replaced. See docs/compatibility.md.")

@@ -11,8 +11,8 @@ from program import HOST
 TYPES = {str: "text", bytes: "bytes", bool: "boolean", int: "integer", float: "number", type(None): "null"}
 # Only the types of these fields are facts. Their values depend on the run, the machine or the version, or are prose.
 VARYING = re.compile(
-    r"""(?ix) \.version
-    | .* \.(port|id|seq|ltime|log|error|reason|since|runtime\..*)
+    r"""(?ix) (\.members\[\w+\]|\.Ok)? \.(old_|new_)?version
+    | .* \.(port|id|run_id|seq|l?time|log|error|reason|since|runtime\..*)
     | .* _(l?time|queue|score|resets|revision)
     | .* (\.(CreateIndex|ModifyIndex|ContentHash|Revision|build\.version)|\[Serf\ Health\ Status\]\.Output)
     """

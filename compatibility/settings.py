@@ -10,6 +10,7 @@ from typing import Any
 from program import Program
 
 KEY = "MDEyMzQ1Njc4OWFiY2RlZg=="
+ADDED_KEYS = ["added-keys.json", "added-keys-0.2.0.json"]
 # Each command line has its own run. `-syslog` stays off, because the check would open the socket of this machine.
 FLAGS = [
     "-bind=127.0.0.1:1001 -iface=lo -advertise=192.0.2.1:1002 -discover=east -mdns-iface=lo -mdns-disable-ipv4",
@@ -20,6 +21,7 @@ FLAGS = [
     "-http-addr=127.0.0.1:1004 -dns-addr=127.0.0.1:1005 -tag a=b -tag c=d -role=web -syslog=false",
     "-disable-compression -broadcast-timeout=9s",
     "-data-dir=data -consul-addr=127.0.0.1:1008 -consul-config-dir=consul.d -consul-datacenter=east",
+    "-site=ams -zone=ams-1 -site-failover=fra -site-failover=lon -local-minimum=2",
     "-config-file=directory/a.json",
     "-config-dir=directory",
 ]
@@ -37,22 +39,20 @@ def observe(program: Program, fixtures: list[Path]) -> Iterator[str]:
     program.write("directory/a.json", '{"node_name": "a", "profile": "wan"}')
     program.write("directory/b.json", '{"node_name": "b"}')
 
-    for name in ["every-key.json", "lowest-values.json", "highest-values.json", "stored-files.json", "added-keys.json"]:
+    for name in ["every-key.json", "lowest-values.json", "highest-values.json", "stored-files.json", *ADDED_KEYS]:
         for key, value, _ in listed(program, f"-config-file={name}"):
             yield f"key {key}: accepts {value}"
 
-    every_key, added_keys = (
-        json.loads((program.directory / name).read_text()) for name in ["every-key.json", "added-keys.json"]
-    )
-    for keys in [every_key, added_keys]:
+    files = [json.loads((program.directory / name).read_text()) for name in ["every-key.json", *ADDED_KEYS]]
+    for keys in files:
         program.write("upper-case.json", json.dumps({key.upper(): value for key, value in keys.items()}))
         yield from (f"key {key}: has any case" for key, _, _ in listed(program, "-config-file=upper-case.json"))
-    nulls = dict.fromkeys(every_key | added_keys) | {"gossip": dict.fromkeys(every_key["gossip"])}
+    nulls = {key: None for keys in files for key in keys} | {"gossip": dict.fromkeys(files[0]["gossip"])}
     program.write("null.json", json.dumps(nulls))
     if program.run("agent", "-check-config", "-config-file=null.json").returncode == 0:
         yield "every key: accepts null"
 
-    for variables in [as_variables(every_key, "SERF"), as_variables(added_keys, "SERF"), *VARIABLES]:
+    for variables in [*(as_variables(keys, "SERF") for keys in files), *VARIABLES]:
         for key, value, source in listed(program, variables=variables | {"SERF_CONFIG_ENV": "true"}):
             if source in variables:
                 yield f"variable {source}: sets {key} to {value}"

@@ -1,5 +1,6 @@
 """Tests the comparison of facts, and the facts about documents, metrics and help texts."""
 
+import re
 import shutil
 import sys
 import tempfile
@@ -50,6 +51,11 @@ class Facts(unittest.TestCase):
         self.assertTrue(after({"port": 81}))
         self.assertTrue(after({"id": "other"}))
         self.assertEqual(after({"version": "0.2.0"}), [])
+
+    def test_no_fact_of_the_program_has_its_version(self):
+        for release in check.RELEASES:
+            lines = (check.HERE / release / "program.txt").read_text().splitlines()
+            self.assertEqual([line for line in lines if re.search(r"'0\.\d+\.\d+'", line)], [])
 
     def test_changed_route_is_a_break(self):
         changes = {"path": "/b", "parameter": "q", "required": True, "field_type": "integer", "is_present": False}
