@@ -3,21 +3,19 @@
 
 import itertools
 import json
-import os
 import signal
 import subprocess
 import sys
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 from agents import Agent, await_members
-from harness import isolate, until, write
+from harness import run, until, write
+from releases import instances, isolate_with_release, succeeds, values
 
-# Passes the second argument into the namespaces.
-OLD_VARIABLE = "RELEASED_PROGRAM"
 KEY = "cg8StVXbQJ0gPvMd9o7yrg=="
 SETTINGS = {
     "data_dir": "data",
@@ -123,20 +121,9 @@ class Writer:
             until(f"the confirmed writes at {agent.name}", partial(faults, agent), {"lost": [], "revived": []})
 
 
-def succeeds(agent: Agent, arguments: str) -> bool:
-    try:
-        agent.command(arguments)
-    except subprocess.CalledProcessError:
-        return False
-    return True
-
-
-def instances(agent, service):
-    return {instance["id"]: instance for instance in json.loads(agent.command(f"services -format=json {service}"))}
-
-
-def values(agent):
-    return {value["key"]: value for value in json.loads(agent.command("kv export"))["values"]}
+@cache
+def is_0_1(program: str) -> bool:
+    return json.loads(run(f"{program} version -format=json"))["version"] == "0.1.0"
 
 
 def keyring(agent):
@@ -208,8 +195,8 @@ def use_events_and_queries(client, agents):
     for agent in agents:
         until(f"the event at {agent.name}", lambda it=agent: it.read("deployed").split().count(client.name), 1)
 
-    # Only one instance of "jobs" is in service. The released program does not guard it, and lacks the flag.
-    outage = "" if client.program == os.environ[OLD_VARIABLE] else "-allow-outage"
+    # Only one instance of "jobs" is in service. 0.1.0 does not guard it, and lacks the flag.
+    outage = "" if is_0_1(client.program) else "-allow-outage"
     for query, wanted in [
         ("-results works", ("ok", 0, "done\n")),
         ("-results fails", ("failed", 3, "broken\n")),
@@ -252,12 +239,12 @@ def compare_reads(clients):
         assert client.command("render state.j2") == released.command("render state.j2")
 
 
-def use_many_services(owner: Agent, agents: list[Agent], old: str) -> None:
-    """Old agents see what fits into 64 KiB, also after the owner has had more."""
+def use_many_services(owner: Agent, agents: list[Agent]) -> None:
+    """Agents of 0.1.0 see what fits into 64 KiB, also after the owner has had more."""
 
-    def await_count(wanted: int, wanted_by_old: int) -> None:
+    def await_count(wanted: int, wanted_by_0_1: int) -> None:
         for agent in agents:
-            count = wanted_by_old if agent.program == old else wanted
+            count = wanted_by_0_1 if is_0_1(agent.program) else wanted
             until(f"the large services at {agent.name}", lambda it=agent: len(instances(it, "large")), count)
 
     services = [{"name": "large", "id": f"large-{number}", "port": 80, "tags": ["x" * 6000]} for number in range(20)]
@@ -271,8 +258,8 @@ def use_many_services(owner: Agent, agents: list[Agent], old: str) -> None:
     print("ok: services beyond the first part of a member state")
 
 
-def use_weights(owner: Agent, agents: list[Agent], old: str) -> None:
-    """Old agents follow a set weight, and take 0 for a drain."""
+def use_weights(owner: Agent, agents: list[Agent]) -> None:
+    """Agents of 0.1.0 follow a set weight, and take 0 for a drain."""
 
     def states(agent: Agent) -> list[tuple[str, int]]:
         return [(instance["status"], instance["weight"]) for instance in instances(agent, "canary").values()]
@@ -281,11 +268,40 @@ def use_weights(owner: Agent, agents: list[Agent], old: str) -> None:
     for weight, status in [(7, "passing"), (0, "drained")]:
         owner.command(f"services weight canary {weight} -allow-outage")
         for agent in agents:
-            listed = max(weight, 1) if agent.program == old else weight
+            listed = max(weight, 1) if is_0_1(agent.program) else weight
             until(f"the weight {weight} at {agent.name}", partial(states, agent), [(status, listed)])
 
     owner.command("services deregister canary")
     print("ok: set weights")
+
+
+def use_maintenance(client: Client, agents: list[Agent]) -> None:
+    """The commands that 0.2.0 has added, for a member that runs another program than the client's agent."""
+    member = next(agent for agent in agents if agent.program != client.agent.program)
+
+    def states(agent: Agent) -> list[tuple[str, int]]:
+        return [(instance["status"], instance["weight"]) for instance in instances(agent, "remote").values()]
+
+    member.command("services register -name=remote -port=80")
+    until("the service", partial(states, client.agent), [("passing", 1)])
+    for command, status in [
+        (f"services weight -node={member.name} remote 7", "passing"),
+        (f"drain -node={member.name} -reason=disk on", "drained"),
+        (f"restart -node={member.name}", "drained"),
+        (f"drain -node={member.name} off", "passing"),
+    ]:
+        client.command(command)
+        for agent in agents:
+            until(f"the service at {agent.name} after `{command}`", partial(states, agent), [(status, 7)])
+    member.command("services deregister remote")
+
+    client.command(f"kv revert -copies={len(agents)} {client.name}/gone")
+    assert member.command(f"kv get {client.name}/gone") == "x"
+    assert client.json("kv status")["confirmed"]
+    # The failing checks of the other steps make `serf status` exit with 1.
+    until("the agreement of the values", lambda: client.json("status || true")["values"]["agree"])
+    assert client.command("once -dry backup") == member.command("once -dry backup")
+    print(f"ok: maintenance by {client.name}")
 
 
 def upgrade(agent, program, stop, agents):
@@ -347,8 +363,8 @@ def upgrade_under_writes(old: str, new: str) -> None:
     print(f"ok: {len(writer.stored)} values and {len(writer.deleted)} deletions outlast an upgrade under writes, and SIGKILL")
 
 
-def test(new):
-    programs = {"old": os.environ[OLD_VARIABLE], "new": new}
+def test(new, old):
+    programs = {"old": old, "new": new}
     agents = [Agent(programs[age], number, SETTINGS) for number, age in enumerate(["old", "old", "new", "new"], 1)]
     for agent in agents:
         agent.start()
@@ -363,23 +379,24 @@ def test(new):
     for client in clients:
         use_everything(client, agents)
     compare_reads(clients)
-    use_weights(agents[-1], agents, programs["old"])
-    use_many_services(agents[-1], agents, programs["old"])
+    if not is_0_1(old):
+        for client in clients:
+            use_maintenance(client, agents)
+    use_weights(agents[-1], agents)
+    use_many_services(agents[-1], agents)
     errors = [line for agent in agents[:2] for line in Path(f"{agent.name}.log").read_text().splitlines() if "out of range" in line]
     assert not errors, errors
 
     exclude(clients[0], agents, Agent(new, 5, SETTINGS))
-    exclude(clients[-1], agents, Agent(programs["old"], 6, SETTINGS))
+    exclude(clients[-1], agents, Agent(old, 6, SETTINGS))
     print("ok: an agent of each program excludes one of the other")
 
     for agent, stop in zip(agents, [signal.SIGKILL, signal.SIGTERM], strict=False):
         upgrade(agent, new, stop, agents)
         use_everything(Client(f"upgraded-after-{stop.name}", new, agent), agents)
 
-    upgrade_under_writes(programs["old"], new)
+    upgrade_under_writes(old, new)
 
 
 if __name__ == "__main__":
-    if len(sys.argv) == 3 and os.path.exists(sys.argv[2]):
-        os.environ[OLD_VARIABLE] = os.path.abspath(sys.argv.pop())
-    sys.exit(isolate(test, "NEW OLD", ["ip"]) if OLD_VARIABLE in os.environ else f"usage: {sys.argv[0]} NEW OLD")
+    sys.exit(isolate_with_release(test))
