@@ -39,6 +39,9 @@ pub(crate) struct Begun {
     writer: NodeIndex,
     /// The value that the writer showed before.
     replaced: Option<Arc<[u8]>>,
+    /// Whether the write of that value was still waiting for its copies on another node. The two writes then overlap, and
+    /// either may take effect last.
+    overlaps_replaced: bool,
     /// The number of disks that were lost before.
     earlier_losses: usize,
 }
@@ -84,7 +87,12 @@ impl Agreement {
     /// Records what a writer shows before its write.
     pub(crate) fn begin_write(&self, sim: &Sim, writer: NodeIndex, change: Change) -> Begun {
         let replaced = sim.node(writer).and_then(|node| value(node, change.key));
-        Begun { change, writer, replaced, earlier_losses: self.losses.len() }
+        let is_waiting = |other: &Begun| {
+            other.writer != writer && other.change.key == change.key && other.change.copies > 1
+        };
+        let overlaps_replaced = replaced.as_ref().is_some_and(|value| self.repeatable.contains_key(value))
+            && self.begun.values().any(is_waiting);
+        Begun { change, writer, replaced, overlaps_replaced, earlier_losses: self.losses.len() }
     }
 
     pub(crate) fn add_write(&mut self, id: CommandId, write: Begun) {
@@ -159,7 +167,7 @@ impl Agreement {
         let [(first, reference), _, ..] = live[..] else { return Ok(()) };
 
         for &(at, node) in &live {
-            let is_caught_up = node.values_status().is_confirmed && node.member_states().is_ok();
+            let is_caught_up = node.serves_values() && node.member_states().is_ok();
             ensure!(is_caught_up, [at], "{at} has not caught up");
             for key in KEYS {
                 let shown = value(node, key);
@@ -180,7 +188,8 @@ impl Agreement {
             let writer = write.writer;
             let key = write.change.key;
             let is_kept = |entry: &Entry| {
-                entry.stamp >= *stamp && (entry.value.is_none() || entry.value != write.replaced)
+                entry.stamp >= *stamp
+                    && (write.overlaps_replaced || entry.value.is_none() || entry.value != write.replaced)
             };
             let is_kept = sim.state_disk(first).entry(key).is_some_and(is_kept);
             ensure!(is_kept, [first, writer], "{first} has lost a confirmed write of '{key}' by {writer}");

@@ -6,6 +6,7 @@ mod restarts;
 mod sites;
 mod state;
 pub(crate) mod theft;
+mod unattended;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -165,10 +166,12 @@ impl Runner<'_> {
         self.cut_site(scenario)?;
         self.exercise(scenario)?;
         self.rest(scenario)?;
-        if self.agreement.is_some() && self.sites.is_empty() {
+        if !self.sites.is_empty() {
+            Ok(())
+        } else if self.agreement.is_some() {
             lifetime::run(scenario, self.tracer)
         } else {
-            Ok(())
+            unattended::run(scenario, self.tracer)
         }
     }
 

@@ -60,6 +60,9 @@ pub struct Config {
     /// How long a failed member stays in the list. Default: 24 h. Afterwards the cluster still tries to reach
     /// it now and then, by name, unless an operator removed it.
     pub reconnect_timeout: Duration,
+    /// How long a starting node waits for most of its cluster. It then serves the values of the disks that it can reach,
+    /// as [possibly stale](crate::serf::state::Status::is_possibly_stale). Default: 20 s.
+    pub stale_after: Duration,
     /// How long a member that left stays in the list. Default: 24 h.
     pub tombstone_timeout: Duration,
     /// A failed member that returns within this time counts as a flap, in statistics only. Default: 60 s.
@@ -174,6 +177,7 @@ impl Config {
             reap_interval: Duration::from_secs(15),
             reconnect_interval: Duration::from_secs(30),
             reconnect_timeout: Duration::from_secs(24 * 3600),
+            stale_after: Duration::from_secs(20),
             tombstone_timeout: Duration::from_secs(24 * 3600),
             flap_timeout: Duration::from_secs(60),
             queue_check_interval: Duration::from_secs(30),

@@ -17,7 +17,7 @@ use crate::serf::stats::Stats;
 use crate::serf::tags::Tags;
 use crate::serf::trust::TrustError;
 use crate::serf::trust::records::Need;
-use crate::serf::verifier::Verifier;
+use crate::serf::verifier::{Refusal, Verifier};
 use crate::swim::{
     Address, CommandId, Instant, LoggedName, Name, Notice, Origin, Peer, Readers, Rng, Severity, Strain,
     Suppressed, Topic, TopicLimiter, usual_room,
@@ -198,7 +198,8 @@ impl Context {
         let verb = if verifier.is_enforcing() { "refused" } else { "would be refused" };
         let of = if sender.is_empty() { "".into() } else { format!(" of '{}'", LoggedName(sender)) };
         let text = format!("{subject}{of} {verb}: {error}");
-        verifier.record_refusal(self.now, text.clone());
+        let revoked = matches!(error, TrustError::Revoked(_)).then(|| sender.into());
+        verifier.record_refusal(Refusal { text: text.clone(), at: self.now, revoked });
         self.stats.trust_refused += 1;
         self.notice(Severity::Warn, Topic::RefusedClaim, format_args!("{text}"));
     }

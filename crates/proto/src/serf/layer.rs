@@ -6,6 +6,7 @@
 //! A delegate cannot call back into the gossip layer. So events, broadcasts and datagrams wait in the
 //! [`Context`], and peers to contact are returned to the node.
 
+mod absences;
 mod delegate;
 mod full_states;
 mod member_changes;
@@ -31,23 +32,26 @@ use crate::serf::joins::{JoinRequest, Joiner, Joins};
 use crate::serf::keys::{KeyAnswer, KeyQueries, KeyStep};
 use crate::serf::member::{NodeState, Status};
 use crate::serf::members::Members;
+use crate::serf::members::disputes::Disputes;
 use crate::serf::members::name_conflict::NameConflict;
 use crate::serf::message::encode;
 use crate::serf::output::broadcast::QueueKind;
 use crate::serf::output::streams::OpenStream;
+use crate::serf::patience::Patience;
 use crate::serf::persistence::{Persistence, repair_clocks};
 use crate::serf::queries::Queries;
 use crate::serf::queries::outgoing::Requester;
 use crate::serf::query::{Query, QueryKey};
 use crate::serf::readiness::Readiness;
 use crate::serf::recovery::Recovery;
-use crate::serf::replication::replica::{Cluster, Replica, Set};
+use crate::serf::replication::replica::{Cluster, Replica, Seeds, Set};
 use crate::serf::request::RequestKey;
 use crate::serf::requests::{NewRequest, Requests};
+use crate::serf::roster::Roster;
 use crate::serf::sites::LostSites;
 use crate::serf::snapshot::Snapshot;
 use crate::serf::snapshot::record::Clock;
-use crate::serf::state::{self, Decision, StateError, Write};
+use crate::serf::state::{Decision, StateError, Write};
 use crate::serf::stats::Gauges;
 use crate::serf::verified_events::VerifiedEvents;
 use crate::swim::{
@@ -63,10 +67,15 @@ const FORMER_NAME_TIME: Duration = Duration::from_secs(120);
 pub(crate) struct Layer {
     cx: Context,
     members: Members,
+    roster: Roster,
+    /// The number of names in the roster that count. The gauges are read too often to count them each time.
+    absent_count: usize,
+    patience: Patience,
     flapping: Flapping,
     sites: LostSites,
     site_flapping: Flapping,
     conflict: NameConflict,
+    disputes: Disputes,
     joins: Joins,
     recovery: Recovery,
     cutoff: Cutoff,
@@ -96,14 +105,21 @@ impl Layer {
         let former_name = stored_state.as_ref().and_then(|stored| stored.former_name.clone());
         let mut cx = Context::new(config, rng, now);
         let replica = Replica::new(&mut cx, stored_state);
+        let no_snapshot = Snapshot::default();
+        let restored = snapshot.as_ref().unwrap_or(&no_snapshot);
+        let roster = Roster::restore(&cx, restored, replica.cluster_size(), former_name.as_ref());
         let config = cx.config();
 
         let mut layer = Self {
             members: Members::new(hash_seed),
+            roster,
+            absent_count: 0,
+            patience: Patience::default(),
             flapping: Flapping::default(),
             sites: LostSites::default(),
             site_flapping: Flapping::default(),
             conflict: NameConflict::default(),
+            disputes: Disputes::default(),
             joins: Joins::default(),
             recovery: Recovery::new(&cx),
             cutoff: Cutoff::new(config),
@@ -132,6 +148,9 @@ impl Layer {
         self.events.restore(&snapshot);
         self.queries.restore(&snapshot);
         self.recovery.restore(&self.cx, &snapshot, self.former_name.as_ref());
+        if let Some((me, former)) = snapshot.known.iter().find(|(name, _)| name == self.cx.name()) {
+            self.disputes.record_move(self.cx.now(), me, former);
+        }
 
         let restored = self.clocks();
         self.cutoff.restore(self.cx.name(), &snapshot, restored);
@@ -187,14 +206,17 @@ impl Layer {
         let table = self.members.table();
         let lacks = |set| self.caught_up_replica(set).is_err_and(|error| error == StateError::NotCaughtUp);
 
-        if self.recovery.awaits_state(&self.cx, table) {
+        // A node that was the last one in service answers as it did before it stopped.
+        let was_last = || self.patience.is_over() && table.len() == 1 && self.roster.has_seen_all_go();
+
+        if self.recovery.awaits_state(&self.cx, table) && !was_last() {
             Readiness::Joining
         } else if self.recovery.first_state().is_settling(now) {
             Readiness::Settling
         } else if table.len() > 1 && lacks(Set::MemberStates) {
             // Without their states, a node that enforces roles can verify no member.
             if self.cx.enforces_roles() { Readiness::Settling } else { Readiness::HasMembers }
-        } else if self.awaits_values() {
+        } else if !self.serves_values() {
             Readiness::HasMemberStates
         } else {
             Readiness::HasState
@@ -207,8 +229,13 @@ impl Layer {
             && !self.replica.is_confirmed(self.cluster())
     }
 
-    pub(crate) fn values_status(&self) -> state::Status {
-        self.replica.status(&self.cx, self.members.table(), self.cluster(), self.recovery.unlisted_names())
+    /// Increases whenever the members change, or how far they can be trusted.
+    pub(crate) fn members_version(&self) -> u64 {
+        self.members.table().version() + self.recovery.version() + self.patience.version()
+    }
+
+    fn seeds(&self) -> Option<Seeds> {
+        self.recovery.seeds(&self.cx, self.members.table(), &self.roster)
     }
 
     #[cfg(test)]
@@ -247,6 +274,9 @@ impl Layer {
             awaits_state: self.recovery.awaits_state(&self.cx, table),
             rejoined: self.recovery.first_state().has_rejoined(),
             cut_off: !self.recovery.silent().is_empty(),
+            absent: self.absent_count,
+            possibly_stale: self.patience.is_over(),
+            disputed_names: self.disputes.len(),
             health_score: gossip.health(),
             member_time: self.members.time(),
             event_time: self.events.time(),
@@ -323,10 +353,8 @@ impl Layer {
 
     /// Like [`Layer::declare_leave`], for the command of an operator.
     pub(crate) fn force_leave(&mut self, request: &LeaveRequest) -> Vec<u8> {
-        let table = self.members.table();
-        if table.get(request.name.as_bytes()).is_none() {
-            self.recovery.dismiss(&self.cx, request.name.as_bytes());
-            self.replica.unlisted_member_removed(table);
+        if self.members.table().get(request.name.as_bytes()).is_none() {
+            self.remove_unlisted(&request.name);
         }
         self.declare_leave(request)
     }
@@ -357,6 +385,8 @@ impl Layer {
         // A buffered intent would show the next node of this name as leaving.
         if self.members.table().get(name.as_bytes()).is_some() {
             self.declare_leave(&LeaveRequest { name, prune: true });
+        } else {
+            self.roster.apply_leave(self.cx.now(), name.as_bytes(), self.members.time());
         }
     }
 
@@ -403,11 +433,13 @@ impl Layer {
         self.replica.decide(&mut self.cx, self.members.table(), cluster, id, decision);
         if decision == Decision::Accept {
             self.recovery.accept(&mut self.cx);
+            self.roster.dismiss_all(self.cx.now(), self.members.time().saturating_sub(1));
         }
     }
 
     pub(crate) fn set_clock_step(&mut self, nanos: i64) {
         self.replica.set_clock_step(nanos);
+        self.persistence.set_clock_step(nanos);
         if let Some(verifier) = &mut self.cx.verifier {
             verifier.set_clock_step(nanos);
         }
@@ -438,8 +470,18 @@ impl Layer {
     /// Does the work on the replicated state that an input has caused, or that is due.
     pub(crate) fn advance_replica(&mut self) {
         let cluster = self.cluster();
-        self.replica.advance(&mut self.cx, self.members.table(), cluster, |cx| self.recovery.unlisted(cx));
+        let table = self.members.table();
+        // Silent seeds expire like absent members, but not while this node has nothing to serve.
+        let ignores_seeds = self.roster.is_accepted()
+            || (self.replica.is_possibly_stale() && self.patience.has_outlasted_roster(&self.cx));
+        let seeds = |cx: &Context| match ignores_seeds {
+            true => Some(Seeds::default()),
+            false => self.recovery.seeds(cx, table, &self.roster),
+        };
+
+        self.replica.advance(&mut self.cx, table, cluster, seeds);
         self.follow_records();
+        self.advance_wait();
     }
 
     pub(crate) fn lock_keys(&mut self, is_locked: bool) {
@@ -556,6 +598,8 @@ impl Layer {
     pub(crate) fn next_deadline(&self, next_task: Option<Instant>) -> Option<Deadline> {
         Deadline::earliest([
             Deadline::of(self.members.next_reap(self.cx.config()), Reason::Reap),
+            Deadline::of(self.roster.next_expiry(&self.cx), Reason::Reap),
+            Deadline::of(self.patience.deadline(&self.cx), Reason::State),
             Deadline::of(self.members.next_doubt(), Reason::Suspicion),
             Deadline::of(self.verified_events.next_deadline(), Reason::Suspicion),
             Deadline::of(self.flapping.next_return(), Reason::Suspicion),

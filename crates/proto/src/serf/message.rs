@@ -43,13 +43,17 @@ messages! {
     }
 }
 
-/// Adds the key `P` to an encoded message whose map has fewer than 15 keys. HashiCorp's agents ignore and forward it.
-pub(crate) fn append_proof<'a>(message: &mut Vec<u8>, proof: &impl Value<'a>) {
+/// Adds a key to an encoded message whose map has fewer than 15 keys. HashiCorp's agents ignore and forward it.
+pub(crate) fn append_key<'a>(message: &mut Vec<u8>, key: &'static str, value: &impl Value<'a>) {
     message[1] += 1;
 
     let mut writer = Writer::new(message, Dialect::Gossip);
-    writer.key("P");
-    proof.write(&mut writer);
+    writer.key(key);
+    value.write(&mut writer);
+}
+
+pub(crate) fn append_proof<'a>(message: &mut Vec<u8>, proof: &impl Value<'a>) {
+    append_key(message, "P", proof);
 }
 
 /// The proof in an event or a query with its type byte.

@@ -16,16 +16,17 @@
 //! | Modules | Content |
 //! |---|---|
 //! | `names`, `tags`, `sites`, `member`, `condition`, `readiness`, `stats`, `pattern`, `query`, `trust`, `request`, `state`, `user_event` | plain public types |
-//! | `snapshot`, `policy`, `config`, `command`, `event` | the file format, and the interface of a node |
+//! | `absence`, `snapshot`, `policy`, `config`, `command`, `event` | the file format, and the interface of a node |
 //! | `lamport`, `message`, `mark`, `deadline` | helpers without state of a node |
 //! | `verifier`, `output`, `context` | time, settings, randomness, counters, signatures, broadcast queues and events |
 //! | `delivery`, `joins` | which user events and queries are new; the join commands |
-//! | `members` | the member table, intents, reaping and name conflicts |
+//! | `members`, `roster` | the member table, intents, reaping and name conflicts; the absent members |
 //! | `extension`, `replication`, `requests` | replicated state and requests, between members with the mark |
-//! | `events`, `queries`, `keys`, `coordinate`, `flapping`, `recovery`, `persistence`, `tasks`, `verified_events` | the other parts |
+//! | `events`, `queries`, `keys`, `coordinate`, `flapping`, `patience`, `recovery`, `persistence`, `tasks`, `verified_events` | the other parts |
 //! | `layer` | routes messages, notifications, full states and deadlines to the parts |
 //! | `node` | routes inputs and commands to the two layers |
 
+mod absence;
 mod command;
 mod condition;
 mod config;
@@ -49,6 +50,7 @@ mod message;
 mod names;
 mod node;
 mod output;
+mod patience;
 mod pattern;
 mod persistence;
 mod policy;
@@ -60,6 +62,7 @@ mod replication;
 mod request;
 mod requests;
 mod resumption;
+mod roster;
 mod sites;
 pub mod snapshot;
 pub mod state;

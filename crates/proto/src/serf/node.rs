@@ -141,6 +141,8 @@ impl Node {
         }
         layer.announce(&gossip.local().meta);
         layer.follow_records();
+        layer.follow_roster();
+        layer.advance_wait();
 
         let mut node = Self { gossip, layer, tasks: Tasks::default(), leave: PendingLeave::default() };
         node.begin_rejoin_round();
@@ -223,7 +225,7 @@ impl Node {
     /// Changes whenever [`Node::conditions`] or [`Node::silent_members`] changes, and when the first state is
     /// merged.
     pub fn members_version(&self) -> u64 {
-        self.table().version() + self.layer.recovery().version()
+        self.layer.members_version()
     }
 
     /// Returns the member with this name.
@@ -274,6 +276,26 @@ impl Node {
     /// Whether this node exchanges values, and has at most those of its own disk so far.
     pub fn awaits_values(&self) -> bool {
         self.layer.awaits_values()
+    }
+
+    /// Whether the values are confirmed, or [possibly stale](state::Status::is_possibly_stale).
+    #[doc(hidden)]
+    pub fn serves_values(&self) -> bool {
+        self.layer.serves_values()
+    }
+
+    /// Whether this node has waited for [`Config::stale_after`], and may still lack members or their states.
+    #[doc(hidden)]
+    pub fn has_partial_view(&self) -> bool {
+        self.layer.has_partial_view()
+    }
+
+    /// The members that have failed, or have not answered since this node started, sorted by name.
+    ///
+    /// Unlike [`Node::members`], this includes what the snapshot file and the peers know. A name stays until its member
+    /// returns, an operator removes it, or [`Config::reconnect_timeout`] has passed.
+    pub fn absent_members(&self) -> Vec<Name> {
+        self.layer.absent_members().cloned().collect()
     }
 
     /// The condition of the shared values. With many deleted keys, this reads all of them.
@@ -813,6 +835,10 @@ impl Node {
         }
         self.call_contacts();
         self.layer.remove_former_self();
+        self.layer.follow_roster();
+        for peer in self.layer.take_roster_recipients() {
+            self.start_push_pull(Task::Fetch, vec![peer]);
+        }
         self.layer.run_key_queries(&mut self.gossip);
         self.layer.advance_replica();
         self.send_queued();

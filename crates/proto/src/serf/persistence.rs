@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
+use crate::serf::absence::Absence;
 use crate::serf::context::Context;
 use crate::serf::delivery::cutoff::Cutoff;
 use crate::serf::delivery::duplicates::Admission;
@@ -13,12 +14,14 @@ use crate::serf::members::table::Table;
 use crate::serf::snapshot::record::Clock;
 use crate::serf::snapshot::recorder::{KEPT_MAX, Recorder};
 use crate::serf::snapshot::{Snapshot, Write};
-use crate::swim::{Instant, LoggedName, Severity, Topic};
+use crate::swim::{Instant, LoggedName, Name, Severity, Topic};
 
 /// The default value belongs to a node without a snapshot file, and records nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Persistence {
     recorder: Recorder,
+    /// How far the system's date is ahead of the clock of this node, in nanoseconds.
+    clock_step: i64,
 }
 
 impl Persistence {
@@ -28,7 +31,7 @@ impl Persistence {
             cx.log(Severity::Info, format_args!("Ignoring previous leave in snapshot"));
         }
 
-        Self { recorder: Recorder::new(cx.name().clone(), snapshot) }
+        Self { recorder: Recorder::new(cx.name().clone(), snapshot), clock_step: 0 }
     }
 
     /// `table` has the state right after the change.
@@ -52,6 +55,19 @@ impl Persistence {
             }
             MemberEventKind::Update | MemberEventKind::Reap => {}
         }
+    }
+
+    pub(crate) fn set_clock_step(&mut self, nanos: i64) {
+        self.clock_step = nanos;
+    }
+
+    /// Records a change of the roster. The file gets the system's date, from which the next clock begins.
+    pub(crate) fn record_absence(&mut self, name: &Name, absence: Option<&Absence>) {
+        let dated = |absence: &Absence| {
+            let date = absence.since.as_nanos().saturating_add_signed(self.clock_step);
+            Absence { since: Instant::from_nanos(date), ..absence.clone() }
+        };
+        self.recorder.set_absence(name, absence.map(dated));
     }
 
     /// Records failed members again, because only the local node is still present. Those that failed last are

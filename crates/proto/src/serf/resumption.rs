@@ -45,6 +45,7 @@ messages! {
         pub(crate) is_merged: bool = Merged,
         pub(crate) is_settled: bool = Settled,
         pub(crate) is_alone: bool = Alone,
+        pub(crate) has_waited: bool = Waited,
         /// Whether the first accepted time of user events is decided.
         pub(crate) has_cutoff: bool = Cutoff,
         pub(crate) first_event: u64 = FirstEvent,

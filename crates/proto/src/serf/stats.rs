@@ -146,6 +146,13 @@ pub struct Gauges {
     pub rejoined: bool,
     /// Whether members have failed while no peer answered this node; see [`crate::serf::Node::silent_members`].
     pub cut_off: bool,
+    /// The number of [absent members](crate::serf::Node::absent_members).
+    pub absent: usize,
+    /// Whether the node has stopped waiting for most of its cluster; see [`crate::serf::Config::stale_after`].
+    pub possibly_stale: bool,
+    /// Names that a second node has claimed, unless their member has just moved there.
+    #[doc(hidden)]
+    pub disputed_names: usize,
     /// Local health score of the gossip layer. 0 is healthy.
     pub health_score: u32,
     /// Lamport clock of join and leave intents.

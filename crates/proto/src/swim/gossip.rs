@@ -370,7 +370,7 @@ impl Gossip {
 
     /// The time, the randomness and the members, for the contacts of a node without a Serf layer.
     pub(super) fn surroundings(&mut self) -> Surroundings<'_> {
-        Surroundings { now: self.env.now(), rng: &mut self.env.rng, roster: self.view.members() }
+        Surroundings { now: self.env.now(), rng: &mut self.env.rng, members: self.view.members() }
     }
 
     /// When a peer or its host last answered a request of this node.

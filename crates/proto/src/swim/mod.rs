@@ -97,7 +97,9 @@ pub use time::Instant;
 pub(crate) use time_map::TimeMap;
 
 // The additional interface for the Serf layer.
-pub(crate) use contacts::{Callee, ContactReason, Contacts, Occupant, Others, Roster, Step, Surroundings};
+pub(crate) use contacts::{
+    Callee, ContactReason, Contacts, MemberList, Occupant, Others, Step, Surroundings,
+};
 pub(crate) use cx::Cx;
 pub(crate) use dissemination::fair_share::FairScheduler;
 pub(crate) use link::sealer::usual_room;

@@ -36,6 +36,8 @@ pub enum SeedCommand {
     },
     /// Forget the list and its addresses.
     Forget,
+    /// These addresses belong to one host name, so they count as one seed. That holds for all lists.
+    SameHost(Vec<Address>),
 }
 
 impl SeedCommand {

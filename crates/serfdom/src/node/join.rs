@@ -2,7 +2,7 @@
 
 use std::{error, fmt};
 
-use serfdom_proto::swim::{Address, ExchangeError, Peer};
+use serfdom_proto::swim::{Address, ExchangeError, Peer, SeedCommand};
 
 use crate::identity::ConversionError;
 use crate::resolve::{Resolution, ResolveError};
@@ -112,6 +112,13 @@ impl JoinTargets {
     pub(super) fn peers(&self) -> Vec<Peer> {
         let resolved = self.resolutions.iter().filter_map(|resolution| resolution.found.as_ref().ok());
         resolved.flatten().cloned().collect()
+    }
+
+    /// Tells a node which of the addresses belong to one host name.
+    pub(super) fn hosts(&self) -> impl Iterator<Item = SeedCommand> {
+        let resolved = self.resolutions.iter().filter_map(|resolution| resolution.found.as_ref().ok());
+        let with_several = resolved.filter(|peers| peers.len() > 1);
+        with_several.map(|peers| SeedCommand::SameHost(peers.iter().map(|peer| peer.addr.clone()).collect()))
     }
 
     /// Combines the outcome of the machine's join with the failed lookups. Failures are in the order of the

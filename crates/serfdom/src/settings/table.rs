@@ -295,6 +295,8 @@ pub static GROUPS: &[Group] = &[
             "time between attempts to reach a failed member"),
         node("reconnect_timeout", Time(Duration::ZERO, Duration::MAX, |c| &mut c.reconnect_timeout),
             "how long failed members stay listed; see [Partitions](failures.md#partitions)"),
+        node("stale_after", Time(ms(1000), Duration::MAX, |c| &mut c.stale_after),
+            "how long a starting agent waits for most of its cluster before it serves possibly stale data").strict(),
         node("tombstone_timeout", Time(Duration::ZERO, Duration::MAX, |c| &mut c.tombstone_timeout),
             "how long members that left stay listed"),
         node("deletion_retention", Time(ms(1000), YEAR, |c| &mut c.deletion_retention),

@@ -9,7 +9,7 @@ use serfdom_proto::swim::{Instant, Rng};
 use super::{Runner, SECOND};
 use crate::agreement::{Change, KEYS};
 use crate::check::Verdict;
-use crate::{NodeIndex, random};
+use crate::{NodeIndex, Sim, random};
 
 /// Time in which nodes that list each other must agree on the state. It covers the retry after a full disk.
 const AGREEMENT: Duration = Duration::from_secs(15);
@@ -169,7 +169,7 @@ impl Runner<'_> {
         let is_undecided =
             |status: &Status| !status.is_confirmed && status.cluster.is_none() && !status.foreign.is_empty();
         let (at, _) = statuses().find(|(_, status)| is_undecided(status))?;
-        let (seed, _) = statuses().find(|(_, status)| status.is_confirmed && status.cluster.is_some())?;
+        let (seed, _) = statuses().find(|(_, status)| status.is_readable && status.cluster.is_some())?;
         Some((at, seed))
     }
 
@@ -192,13 +192,19 @@ impl Runner<'_> {
             return Some((at, Decision::Merge));
         }
 
-        let has_majority = 2 * live.len() > self.sim.node_count() + self.replacements;
-        let waiting = live.iter().find(|at| !has_majority && !self.values_status(**at).is_confirmed);
-        waiting.map(|at| (*at, Decision::Accept))
+        // All copies are on machines that are gone, so "empty" would be a lie.
+        let has_copy = live.iter().any(|at| self.sim.state_disk(*at).is_complete());
+        live.first().filter(|_| !self.has_majority() && !has_copy).map(|at| (*at, Decision::Accept))
+    }
+
+    fn has_majority(&self) -> bool {
+        2 * self.live_nodes().len() > self.sim.node_count() + self.replacements
     }
 
     fn await_state_by_itself(&mut self) -> Verdict {
-        let deadline = self.sim.now() + AGREEMENT;
+        // Without a majority, nodes first wait for the absent members.
+        let wait = if self.has_majority() { Duration::ZERO } else { Sim::lan(0).stale_after };
+        let deadline = self.sim.now() + wait + AGREEMENT;
         while let Some(agreement) = &self.agreement {
             let verdict = agreement.check_at_rest(&self.sim);
             if verdict.is_ok() || self.sim.now() >= deadline {

@@ -292,8 +292,22 @@ fn random_scenarios_break_no_rule_and_are_reproducible() {
 #[test]
 fn scenarios_that_once_broke_a_rule_of_values_break_none() {
     for seed in [
-        301, 3445, 11_002_862, 11_003_995, 12_001_833, 12_003_715, 13_003_872, 14_000_151, 14_007_222,
-        15_000_665, 15_001_620, 15_002_259, 15_003_264, 28_000_167,
+        301,
+        3445,
+        11_002_862,
+        11_003_995,
+        12_001_833,
+        12_003_715,
+        13_003_872,
+        14_000_151,
+        14_007_222,
+        15_000_665,
+        15_001_620,
+        15_002_259,
+        15_003_264,
+        28_000_167,
+        1_798_616_736,
+        1_798_616_917,
     ] {
         let result = run_scenario(&Scenario::draw(seed, 9), None);
         assert!(result.is_ok(), "seed {seed}: {result:?}");

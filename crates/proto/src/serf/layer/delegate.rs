@@ -44,9 +44,7 @@ impl Delegate for Layer {
                     coordinates.receive_ack(&mut self.cx, record, rtt, payload);
                 }
             }
-            Notification::LostInSilence(member) => {
-                self.recovery.member_failed_in_silence(&mut self.cx, self.members.table(), &member.identity);
-            }
+            Notification::LostInSilence(member) => self.member_failed_in_silence(&member.name),
             Notification::LostUnconfirmed(member) => self.recovery.member_failed_unconfirmed(&member.name),
             Notification::AnsweredOnlyByStream(member) => {
                 self.replica.probed_by_stream(&mut self.cx, self.members.table(), &member.name);

@@ -5,13 +5,19 @@ use alloc::vec::Vec;
 use super::Layer;
 use crate::serf::delivery::cutoff::{Listing, PeerHistory};
 use crate::serf::members::left_members;
-use crate::serf::message::{Exchange, decode};
+use crate::serf::message::{Exchange, decode, encode};
 use crate::serf::snapshot::record::Clock;
-use crate::wire::serf::{self, PushPull};
+use crate::wire::serf::PushPull;
 use crate::wire::{List, MessageKind};
 
 impl Layer {
     pub(super) fn write_state(&self, out: &mut Vec<u8>) {
+        let mut state = self.state_without_roster();
+        self.roster.append_to(&self.cx, self.replica.authority(), &mut state);
+        out.append(&mut state);
+    }
+
+    fn state_without_roster(&self) -> Vec<u8> {
         let members = self.members.local_state();
         let events = self.events.local_state();
         let slots = events.slots();
@@ -24,21 +30,15 @@ impl Layer {
             events: List::of(&slots),
             query_ltime: self.queries.time(),
         };
-        let start = out.len();
-        serf::put(out, MessageKind::PushPull, |writer| state.write(writer));
-
-        if self.cx.verifier.is_some() {
-            let mut encoded = out.split_off(start);
-            self.events.append_signed(&self.cx, &mut encoded);
-            out.append(&mut encoded);
-        }
+        let mut encoded = encode(MessageKind::PushPull, &state);
+        self.events.append_signed(&self.cx, &mut encoded);
+        encoded
     }
 
     /// Whether this node has exchanged states with itself. A list of join addresses may include its own.
     fn is_own_state(&self, state: &[u8]) -> bool {
-        let mut own = Vec::new();
-        self.write_state(&mut own);
-        own == state
+        // The ages in the roster have changed meanwhile. The second byte is the number of keys.
+        state.get(2..).is_some_and(|keys| keys.starts_with(&self.state_without_roster()[2..]))
     }
 
     /// Merges the state of a peer, after the gossip layer has merged its list.
@@ -64,6 +64,7 @@ impl Layer {
         self.queries.merge_clock(&state, exchange);
 
         self.merge_members(&state);
+        self.merge_roster(bytes);
         self.update_cutoff(&state, listing, exchange);
 
         let mut record = |admission| self.persistence.record_message(Clock::Event, admission);

@@ -117,13 +117,19 @@ impl Layer {
     fn report_change_from(&mut self, previous: Option<Member>, change: &MemberChange) {
         let cx = &mut self.cx;
         let name = &change.identity.name;
+        if let Some(moved) = previous.as_ref().filter(|it| !it.addr.same_socket(&change.identity.addr)) {
+            self.disputes.record_move(cx.now(), name, &moved.addr);
+        }
         if change.is_departure() {
             self.queries.stop_waiting_for(cx, name);
             self.requests.stop_waiting_for(cx, name);
             cx.streams.remove_waiting(|message| message.to.name() == name.as_bytes());
+            if let Some(verifier) = &mut cx.verifier {
+                verifier.member_gone(name);
+            }
         }
         if change.kind == MemberEventKind::Leave {
-            self.replica.member_left(cx, self.members.table(), &change.identity, change.is_forced);
+            self.replica.member_left(cx, &change.identity);
         }
         self.replica.member_changed(cx, self.members.table(), name);
 
@@ -136,6 +142,7 @@ impl Layer {
         }
 
         self.recovery.member_changed(cx, change);
+        self.record_in_roster(change);
         if change.is_departure() || change.kind == MemberEventKind::Reap {
             self.sites.set_covered(name, false);
         }
@@ -172,7 +179,10 @@ impl Layer {
         match outcome {
             LeaveOutcome::Ignored => false,
             LeaveOutcome::UnknownMember(intent) => {
-                self.recovery.stop_waiting_for(&mut self.cx, name);
+                self.roster.apply_leave(self.cx.now(), name, intent.ltime);
+                if self.roster.get(name).is_none() {
+                    self.recovery.stop_waiting_for(&mut self.cx, name);
+                }
                 self.members.buffer_intent(&mut self.cx, name, intent)
             }
             LeaveOutcome::Applied { change, must_prune } => {
@@ -188,6 +198,7 @@ impl Layer {
     }
 
     pub(super) fn name_claimed_twice(&mut self, existing: &swim::Member, other: &Address) {
+        self.disputes.record_claim(self.cx.now(), &existing.name, other);
         if let Some(query) =
             self.conflict.report(&mut self.cx, self.members.table(), &existing.identity, other)
         {

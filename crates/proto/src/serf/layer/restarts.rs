@@ -11,7 +11,9 @@ use crate::serf::mark;
 use crate::serf::member::Status;
 use crate::serf::members::table::Record;
 use crate::serf::message::{Exchange, decode};
+use crate::serf::patience::Patience;
 use crate::serf::resumption::{FORMAT, Progress, Resumption, SavedEvent, SavedMember, identity_of};
+use crate::serf::roster::Authority;
 use crate::swim::{self, Cx, Gossip, Identity, Instant, Name, State};
 use crate::wire::codecs::Codecs;
 use crate::wire::serf::{PushPull, UserEvent};
@@ -49,6 +51,7 @@ impl Layer {
                 is_merged: first_state.is_merged(),
                 is_settled: first_state.has_begun_settling() && !first_state.is_settling(self.cx.now()),
                 is_alone: self.recovery.is_alone(),
+                has_waited: self.patience.is_over(),
                 has_cutoff: self.cutoff.is_decided(),
                 first_event: self.cutoff.start().event.max(self.cutoff.replay_start()),
             },
@@ -118,6 +121,10 @@ impl Layer {
         self.resume_members(gossip, resumption);
         self.resume_sites(gossip, resumption);
         self.resume_clocks(resumption);
+        self.roster.merge(&self.cx, self.members.table(), Authority::default(), resumption.full_state);
+        if resumption.progress.has_waited {
+            self.patience = Patience::over(self.cx.now());
+        }
         if resumption.progress.has_joined {
             self.joins.mark_joined();
         }
@@ -162,8 +169,12 @@ impl Layer {
         self.persistence.record_member(cx, table, &change);
         self.recovery.member_alive(cx, identity);
         self.recovery.member_changed(cx, &change);
+        self.record_in_roster(&last_change(identity, Status::Alive));
+        if change.kind != MemberEventKind::Join {
+            self.record_in_roster(&change);
+        }
         if saved.is_silent {
-            self.recovery.member_failed_in_silence(cx, table, identity);
+            self.member_failed_in_silence(&identity.name);
         }
     }
 

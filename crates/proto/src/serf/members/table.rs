@@ -15,7 +15,7 @@ use hashbrown::HashTable;
 use crate::serf::condition::{Cause, Condition};
 use crate::serf::member::{Member, Status};
 use crate::serf::members::intents::{Intent, IntentSource};
-use crate::swim::{Address, Identity, Instant, Name, Occupant, Others, Peer, Roster};
+use crate::swim::{Address, Identity, Instant, MemberList, Name, Occupant, Others, Peer};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Record {
@@ -331,7 +331,7 @@ fn hash(hasher: &FixedState, record: &Record) -> u64 {
     hasher.hash_one(record.name().as_bytes())
 }
 
-impl Roster for Table {
+impl MemberList for Table {
     fn present(&self) -> usize {
         Self::present(self)
     }

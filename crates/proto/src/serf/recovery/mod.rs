@@ -15,7 +15,6 @@ mod early_joiners;
 mod first_state;
 mod rejoin;
 
-use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -23,6 +22,7 @@ use self::cut_off::SilentMembers;
 use self::early_joiners::EarlyJoiners;
 use self::first_state::{FirstState, JOIN_TIME};
 use self::rejoin::{Rejoin, RejoinStep};
+use crate::serf::absence::{Absence, AbsenceKind};
 use crate::serf::context::Context;
 use crate::serf::deadline::Deadline;
 use crate::serf::delivery::cutoff::{Cutoff, Listing};
@@ -30,12 +30,13 @@ use crate::serf::event::{MemberChange, MemberEventKind};
 use crate::serf::joins::Joins;
 use crate::serf::member::Status;
 use crate::serf::members::table::Table;
-use crate::serf::replication::replica::{Cluster, Unlisted};
+use crate::serf::replication::replica::{Cluster, Seeds};
 use crate::serf::resumption::Progress;
+use crate::serf::roster::Roster;
 use crate::serf::snapshot::Snapshot;
 use crate::swim::{
-    Address, Callee, ContactReason, Contacts, ExchangeError, Identity, Instant, ListId, LoggedName, Name,
-    Peer, Reason, SeedCommand, Severity, Step, Surroundings,
+    Address, Callee, ContactReason, Contacts, ExchangeError, Identity, Instant, ListId, LoggedName,
+    MemberList, Name, Occupant, Peer, Reason, SeedCommand, Severity, Step, Surroundings,
 };
 
 #[derive(Debug)]
@@ -46,9 +47,7 @@ pub(crate) struct Recovery {
     first_state: FirstState,
     early_joiners: EarlyJoiners,
     silent: SilentMembers,
-    /// The unknown names that operators have removed on this node.
-    dismissed: usize,
-    /// Whether an operator has given up the cluster that this node has expected.
+    /// Whether this node has given up the cluster that it has expected.
     is_alone: bool,
 }
 
@@ -62,7 +61,6 @@ impl Recovery {
             early_joiners: EarlyJoiners::default(),
             first_state: FirstState::new(cx.now()),
             silent: SilentMembers::default(),
-            dismissed: 0,
             is_alone: false,
         }
     }
@@ -94,45 +92,43 @@ impl Recovery {
         (expects_cluster || table.has_alive_peers(cx.name())) && !self.first_state.is_merged()
     }
 
-    fn unlisted_members(&self) -> impl Iterator<Item = &Peer> {
-        self.contacts.members(ContactReason::Remembered).chain(self.contacts.members(ContactReason::Missing))
+    /// One address of each seed that has never answered, and that is no member either.
+    pub(crate) fn silent_seeds(&self, table: &Table, roster: &Roster) -> Vec<&Address> {
+        let is_member = |addr: &Address| table.occupant(addr) != Occupant::None || roster.has_address(addr);
+        let seeds = self.contacts.fixed_seeds().into_iter();
+        let silent =
+            seeds.filter(|(addresses, has_answered)| !has_answered && !addresses.iter().any(is_member));
+        silent.filter_map(|(addresses, _)| addresses.first()).collect()
     }
 
-    /// The silent seeds, except for those of the silent members.
-    fn silent_seeds(&self) -> impl Iterator<Item = &Peer> {
-        let is_member =
-            |seed: &Peer| self.unlisted_members().any(|member| member.addr.same_socket(&seed.addr));
-        self.contacts.unanswered_seeds().filter(move |seed| !is_member(seed))
-    }
-
-    /// How many members and seeds this node misses beside those in its table.
-    pub(crate) fn unlisted(&self, cx: &Context) -> Unlisted {
+    /// Counts the seeds. `None` while they are being tried.
+    pub(crate) fn seeds(&self, cx: &Context, table: &Table, roster: &Roster) -> Option<Seeds> {
         // A driver reports the seeds of a join only after its end.
         let is_early = self.first_state.merged_at().is_some_and(|at| cx.now() < at + JOIN_TIME);
-        let is_unknown = self.contacts.is_trying_seeds() || (is_early && cx.config().awaits_join);
-        let seeds = self.silent_seeds().count() + self.contacts.unresolved_lists();
-        Unlisted {
-            members: self.unlisted_members().count(),
-            seeds: (!is_unknown).then_some(seeds),
-            dismissed: self.dismissed,
+        if self.contacts.is_trying_seeds() || (is_early && cx.config().awaits_join) {
+            return None;
+        }
+
+        let silent = self.silent_seeds(table, roster).len() + self.contacts.unresolved_lists();
+        let answered = self.contacts.fixed_seeds().values().filter(|has_answered| **has_answered).count();
+        Some(Seeds { silent: silent.saturating_sub(roster.removed_strangers()), answered })
+    }
+
+    /// Begins or ends the calls to a member of the roster that is not listed.
+    pub(crate) fn follow_absence(&mut self, cx: &mut Context, name: &Name, absence: &Absence) {
+        if absence.kind == AbsenceKind::Left {
+            self.contacts.dismiss_member(name.as_bytes());
+            self.silent.remove(cx, name.as_bytes());
+        } else if let Some(addr) = absence.addr.as_ref().filter(|addr| !cx.is_our_address(addr)) {
+            self.contacts.add_missing(cx.now(), absence.since, name, addr);
         }
     }
 
-    /// The names of those members, and the addresses of those seeds.
-    pub(crate) fn unlisted_names(&self) -> impl Iterator<Item = String> {
-        let members = self.unlisted_members().map(|peer| Name::from(peer.name()).to_string());
-        members.chain(self.silent_seeds().map(|seed| seed.addr.to_string()))
-    }
-
-    /// Handles the `force-leave` of an unlisted name on this node. After the last silent member or seed,
-    /// the node no longer waits for a cluster.
-    pub(crate) fn dismiss(&mut self, cx: &Context, name: &[u8]) {
-        let was_member = self.contacts.dismiss_member(name);
-        self.dismissed += usize::from(!was_member);
-        let Unlisted { members, seeds, dismissed } = self.unlisted(cx);
-        if members == 0 && (was_member || seeds.is_some_and(|seeds| (1..=dismissed).contains(&seeds))) {
-            self.is_alone = true;
-            self.rejoin = None;
+    /// Makes this node a cluster of its own, until a peer appears.
+    pub(crate) fn stop_expecting_cluster(&mut self) {
+        self.is_alone = true;
+        if self.is_rejoining() {
+            self.end_rejoin();
         }
     }
 
@@ -334,8 +330,7 @@ impl Recovery {
     }
 
     pub(crate) fn resume_missing(&mut self, now: Instant, name: &Name, addr: &Address) {
-        self.contacts.member_lost(now, name, addr, ContactReason::Remembered);
-        self.contacts.member_missing(name);
+        self.contacts.add_missing(now, now, name, addr);
     }
 
     // The members of the snapshot
@@ -377,10 +372,7 @@ impl Recovery {
             RejoinStep::Contact(peer) => Some(peer),
             RejoinStep::Pause => None,
             RejoinStep::GiveUp => {
-                for peer in self.remembered() {
-                    self.contacts.forget_member(peer.name());
-                }
-                self.rejoin = None;
+                self.end_rejoin();
                 None
             }
         }
@@ -413,7 +405,7 @@ impl Recovery {
 }
 
 fn surroundings<'a>(cx: &'a mut Context, table: &'a Table) -> Surroundings<'a> {
-    Surroundings { now: cx.now(), rng: &mut cx.rng, roster: table }
+    Surroundings { now: cx.now(), rng: &mut cx.rng, members: table }
 }
 
 #[cfg(test)]

@@ -1,15 +1,17 @@
 //! Whether this node has caught up with its cluster.
 //!
 //! A node has caught up with a set when it has all entries of a peer that has caught up. If no peer has, it needs
-//! the entries of all live peers. For shared values, these must outnumber the silent members and seeds. Until then it
+//! the entries of all live peers. For shared values, these must outnumber the absent members and silent seeds. Until then it
 //! asks more and more peers for their digests.
 //!
 //! In a large cluster, only the first few nodes by name ask many peers at once. The others catch up with them.
 //!
-//! A complete disk makes the values readable before that. It is no proof for others: the disk may be old.
+//! A complete disk makes the values readable before that. It is no proof for others: the disk may be old. After
+//! `stale_after`, the node serves the values of any complete disk that it can reach, as possibly stale.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 use core::mem;
 use core::time::Duration;
 
@@ -33,15 +35,12 @@ const FIRST_ROUNDS: u32 = 2;
 /// After this many stream timeouts without progress, the live peers that are left count as silent.
 const STALLED_TIMEOUTS: u32 = 6;
 
-/// The members and seeds that this node has heard of, but does not list.
+/// The entries of the join lists.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Unlisted {
-    /// Members of the snapshot, and those that have failed long ago.
-    pub(crate) members: usize,
-    /// Other addresses of the join lists that have not answered. `None` while they are being tried.
-    pub(crate) seeds: Option<usize>,
-    /// The unknown names that an operator has removed. Each stands for a seed, or for a member whose name is lost.
-    pub(crate) dismissed: usize,
+pub(crate) struct Seeds {
+    /// Those that have never answered, and are no known members.
+    pub(crate) silent: usize,
+    pub(crate) answered: usize,
 }
 
 /// What the member list shows about the cluster of this node.
@@ -60,6 +59,11 @@ pub(super) struct CatchUp {
     is_caught_up: [bool; 4],
     /// Whether the node has had all values of its cluster at an earlier time.
     was_complete: bool,
+    /// Whether the values are good enough to serve once the wait is over. Unlike `was_complete`, that includes an empty
+    /// disk, and the disk of a peer.
+    has_copy: bool,
+    /// Whether the node serves them, because the wait is over.
+    is_stale: bool,
     /// Whether an operator has given up the silent members and seeds.
     is_accepted: bool,
     /// When an operator has accepted the current wait for values. Later progress does not prolong it.
@@ -101,8 +105,29 @@ impl CatchUp {
         self.given_up.clear();
         self.accepted_at = None;
         self.was_complete = is_complete;
+        self.has_copy = is_complete;
+        self.is_stale = false;
         self.rounds = 0;
         self.stalled_since = [None; 4];
+    }
+
+    /// Records that this node has all values that its cluster had at some time, which may be none.
+    pub(super) fn record_copy(&mut self) {
+        self.has_copy = true;
+    }
+
+    pub(super) fn has_unconfirmed_copy(&self) -> bool {
+        self.has_copy && !self.is_caught_up(Set::Values)
+    }
+
+    /// Begins to serve the values, if this node has a copy.
+    pub(super) fn serve_stale(&mut self) {
+        self.is_stale = self.has_copy;
+        self.was_complete |= self.has_copy;
+    }
+
+    pub(super) fn is_possibly_stale(&self) -> bool {
+        self.is_stale && !self.is_caught_up(Set::Values)
     }
 
     /// Ends the wait for silent members and seeds. The live members are still asked.
@@ -134,6 +159,7 @@ impl CatchUp {
 
     /// Records that this node has all entries that a peer had.
     pub(super) fn record_source(&mut self, set: Set, source: &Source) {
+        self.has_copy |= source.has_copy;
         if !source.is_behind {
             self.complete(set);
         } else if let Some(size) = source.size.filter(|_| !self.is_caught_up(set)) {
@@ -174,17 +200,17 @@ impl CatchUp {
         cx: &mut Context,
         table: &Table,
         kinship: &Kinship,
-        unlisted: Unlisted,
+        seeds: Option<Seeds>,
         is_repairing: bool,
     ) -> Vec<Peer> {
         if !cx.is_due(self.next_round) {
             return Vec::new();
         }
 
-        self.size = count_cluster(table, kinship, unlisted);
+        self.size = seeds.map(|seeds| kinship.count_members(table) + kinship.foreign().len() + seeds.silent);
         let (peers_max, pause) = self.pace(cx, table);
         self.next_round = Some(cx.now() + pause);
-        self.end_stalled_waits(cx, table, kinship, unlisted);
+        self.end_stalled_waits(cx, table, kinship);
         if is_repairing {
             return Vec::new();
         }
@@ -206,10 +232,15 @@ impl CatchUp {
             if chosen.is_empty() {
                 self.record_progress(set);
             }
+            if chosen.is_empty() && set == Set::Values {
+                // If half of a new cluster has no further values, the other half is probably retired.
+                let has_seeds = seeds.is_some_and(|seeds| (1..=seeds.answered).contains(&seeds.silent));
+                self.has_copy |= has_seeds && self.compare_with_rest(kinship).is_eq();
+            }
 
             // The state of a failed member is hidden, so it cannot be missing.
             if chosen.is_empty()
-                && (set == Set::MemberStates || self.is_accepted || self.has_majority(kinship, unlisted))
+                && (set == Set::MemberStates || self.is_accepted || self.has_majority(kinship))
             {
                 self.complete(set);
             } else if peers.is_empty() {
@@ -253,7 +284,7 @@ impl CatchUp {
 
     /// A live peer can withhold its entries for ever. An operator ends that wait. With roles a majority does too, or
     /// one stolen member could keep a cluster from starting.
-    fn end_stalled_waits(&mut self, cx: &mut Context, table: &Table, kinship: &Kinship, unlisted: Unlisted) {
+    fn end_stalled_waits(&mut self, cx: &mut Context, table: &Table, kinship: &Kinship) {
         let now = cx.now();
         let patience = cx.config().gossip.stream_timeout.saturating_mul(STALLED_TIMEOUTS);
         for set in Set::ALL {
@@ -266,8 +297,8 @@ impl CatchUp {
             }
 
             let has_majority = match set {
-                Set::Values => self.has_majority(kinship, unlisted),
-                _ => 2 * (1 + self.consulted[set as usize].len()) > kinship.count_members(table).0,
+                Set::Values => self.has_majority(kinship),
+                _ => 2 * (1 + self.consulted[set as usize].len()) > kinship.count_present(table),
             };
             if (set == Set::Values && self.is_accepted) || (cx.enforces_roles() && has_majority) {
                 self.complete(set);
@@ -303,22 +334,17 @@ impl CatchUp {
 
     /// Whether this node and the consulted peers outnumber those that may have further values. Otherwise they are
     /// probably cut off from their cluster, or have started before it.
-    fn has_majority(&self, kinship: &Kinship, unlisted: Unlisted) -> bool {
-        // New nodes that cannot tell which cluster is theirs must not begin a further one.
-        if !kinship.lineage().is_settled && kinship.foreign().len() > 0 {
-            return false;
-        }
-        let Some(own) = self.size else { return false };
-        let consulted = &self.consulted[Set::Values as usize];
-        let of_peers = consulted.values().max().map_or(0, |size| size.saturating_sub(unlisted.dismissed));
-        2 * (1 + consulted.len()) > own.max(of_peers)
+    fn has_majority(&self, kinship: &Kinship) -> bool {
+        self.compare_with_rest(kinship).is_gt()
     }
-}
 
-/// The members and seeds that may have values, this node included. `None` while its seeds are being tried.
-fn count_cluster(table: &Table, kinship: &Kinship, unlisted: Unlisted) -> Option<usize> {
-    let (present, failed) = kinship.count_members(table);
-    let listed = present + failed + kinship.foreign().len();
-    let known = listed + unlisted.members + unlisted.seeds?.saturating_sub(unlisted.dismissed);
-    Some(known.max(kinship.size()))
+    fn compare_with_rest(&self, kinship: &Kinship) -> Ordering {
+        // New nodes that cannot tell which cluster is theirs must not begin a further one.
+        let is_undecided = !kinship.lineage().is_settled && kinship.foreign().len() > 0;
+        let Some(own) = self.size.filter(|_| !is_undecided) else { return Ordering::Less };
+
+        let consulted = &self.consulted[Set::Values as usize];
+        let size = consulted.values().copied().fold(own, usize::max);
+        (2 * (1 + consulted.len())).cmp(&size)
+    }
 }

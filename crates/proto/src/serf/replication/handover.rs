@@ -166,8 +166,7 @@ impl Handover {
             // A node that has not caught up may still find its cluster.
             if comparison.pending().is_none() && (is_confirmed || !has_news) {
                 // A cluster ends with its last members, unless this node is cut off from others.
-                let (present, failed) = kinship.count_members(table);
-                return Some(!has_news || (failed == 0 && present >= kinship.size()));
+                return Some(!has_news || !kinship.misses_members());
             }
         }
         cx.is_due(self.timeout()).then_some(!self.has_news)

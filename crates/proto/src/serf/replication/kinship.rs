@@ -11,11 +11,10 @@ use core::mem;
 
 use crate::serf::context::Context;
 use crate::serf::extension::{self, Header};
-use crate::serf::mark;
-use crate::serf::member::Status;
 use crate::serf::members::table::{Record, Table};
 use crate::serf::replication::messages::Digests;
 use crate::serf::replication::store::Store;
+use crate::serf::roster::Roster;
 use crate::serf::state::Lineage;
 use crate::swim::{Address, LoggedName, Name, Severity, Topic};
 
@@ -40,6 +39,8 @@ pub(super) struct Kinship {
     unverified: BTreeSet<Name>,
     /// The members that this node has joined, before its ID was settled.
     seeds: Vec<Address>,
+    /// The members of the roster that may have values of this cluster.
+    absent: usize,
     is_caught_up: bool,
     /// Whether the ID has been settled since the peers were last told.
     has_news: bool,
@@ -280,34 +281,27 @@ impl Kinship {
         self.announce(cx);
     }
 
-    /// The live members that exchange values, this node included, and the failed ones.
-    pub(super) fn count_members(&self, table: &Table) -> (usize, usize) {
-        let members = table.iter().filter(|record| mark::has_state(&record.identity().meta));
-        members.filter(|record| !self.is_foreign(record.name())).fold((0, 0), |(present, failed), record| {
-            let status = record.status();
-            (present + usize::from(status.is_present()), failed + usize::from(status == Status::Failed))
-        })
+    /// The live members that exchange values, this node included.
+    pub(super) fn count_present(&self, table: &Table) -> usize {
+        table.iter().filter(|record| extension::is_reader(record) && !self.is_foreign(record.name())).count()
     }
 
-    /// Follows the size of the cluster. It falls only when members leave, so the smaller part of a split cluster keeps
-    /// it, also after it has reaped the others or has restarted. `is_forced` makes this part the cluster.
-    pub(super) fn follow_size(&mut self, table: &Table, is_forced: bool) {
-        let (present, failed) = self.count_members(table);
-        if is_forced {
-            self.lineage.size = 0;
-        }
-        self.raise_size(present + failed);
+    /// The live and the absent members that exchange values.
+    pub(super) fn count_members(&self, table: &Table) -> usize {
+        self.count_present(table) + self.absent
     }
 
-    pub(super) fn raise_size(&mut self, size: usize) {
-        self.lineage.size = self.lineage.size.max(u32::try_from(size).unwrap_or(u32::MAX));
+    pub(super) fn misses_members(&self) -> bool {
+        self.absent > 0
     }
 
-    /// Records that a member with state has left. In the smaller part of a split cluster that does not count: a new
-    /// member in its place would make the cluster look smaller than it is.
-    pub(super) fn record_leave(&mut self, table: &Table, is_forced: bool) {
-        if is_forced || 2 * (table.present() + 1) > self.size() {
-            self.lineage.size = self.lineage.size.saturating_sub(1);
-        }
+    pub(super) fn follow_roster(&mut self, roster: &Roster) {
+        let holders = roster.absent().filter(|(name, absence)| absence.has_state && !self.is_foreign(name));
+        self.absent = holders.count() + roster.unnamed();
+    }
+
+    /// Updates the size that the disk and the peers get.
+    pub(super) fn follow_size(&mut self, table: &Table) {
+        self.lineage.size = u32::try_from(self.count_members(table)).unwrap_or(u32::MAX);
     }
 }

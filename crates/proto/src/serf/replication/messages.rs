@@ -32,10 +32,12 @@ messages! {
         pub(super) date: u64 = D if is_set,
         /// Whether the sender may lack values below its floor.
         pub(super) is_partial: bool = P if is_set,
+        /// While the sender has not caught up: whether it has all values that its cluster had at some time.
+        pub(super) has_copy: bool = C if is_set,
         /// Whether the sender is handing its values over, or its disk lacks some.
         pub(super) is_volatile: bool = E if is_set,
         /// While the sender has not caught up: the members and seeds that it knows of, or 0 until it has counted them.
-        /// In a reply to a node that has not caught up: the size of the cluster that the sender remembers.
+        /// In a reply to a node that has not caught up: the size of the cluster, which version 0.2 stores.
         pub(super) size: u32 = N if is_set,
         /// For a recipient that still has the sender's former cluster ID: that ID, and the floor that goes with it.
         pub(super) former: u64 = O if is_set,
@@ -75,7 +77,7 @@ messages! {
         pub(super) until: u64 = U if is_set,
         /// Whether the sum of a bucket counts only if it is on the recipient's disk.
         pub(super) wants_stored: bool = S if is_set,
-        /// Whether an operator has declared the live members to be the cluster.
+        /// Whether an operator has declared the live members to be the cluster. Only version 0.2 reads it.
         pub(super) is_forced: bool = F if is_set,
     }
 
@@ -108,7 +110,7 @@ messages! {
         /// The buckets that the sender's disk lacks, one byte for each.
         pub(super) unstored: &'a [u8] = U if is_set,
         pub(super) is_ending: bool = E if is_set,
-        /// The size of the cluster, as the sender remembers it.
+        /// The size of the cluster, as the sender counts it.
         pub(super) size: u32 = N if is_set,
         /// For a proposed floor: the peers that have had no higher floor than the sender, since its start.
         pub(super) witnesses: u32 = W if is_set,

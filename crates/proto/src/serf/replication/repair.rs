@@ -77,6 +77,15 @@ pub(super) struct Source {
     pub(super) size: Option<usize>,
     /// Its floor, if this node takes that over. Else 0.
     pub(super) new_floor: u64,
+    /// If it is behind: whether it has all values that its cluster had at some time.
+    pub(super) has_copy: bool,
+}
+
+impl Source {
+    /// A peer whose entries are welcome, but prove nothing about the cluster.
+    pub(super) fn unproven(peer: Peer) -> Self {
+        Self { peer, is_behind: true, size: None, new_floor: 0, has_copy: false }
+    }
 }
 
 /// A repair that has compared all buckets.

@@ -21,7 +21,7 @@ use crate::serf::member::{Member, NodeState, Status};
 use crate::serf::members::table::Table;
 use crate::serf::replication::batch::{Accepted, Batch, Sequel, Stamping};
 use crate::serf::replication::catch_up::CatchUp;
-pub(crate) use crate::serf::replication::catch_up::{Cluster, Unlisted};
+pub(crate) use crate::serf::replication::catch_up::{Cluster, Seeds};
 use crate::serf::replication::clocks::{Clocks, SURVEYED};
 use crate::serf::replication::copies::Copies;
 use crate::serf::replication::fetch::Fetches;
@@ -36,6 +36,7 @@ pub(crate) use crate::serf::replication::sets::Set;
 use crate::serf::replication::sets::Sets;
 use crate::serf::replication::storage::{Standing, Storage};
 use crate::serf::replication::writer::Writer;
+use crate::serf::roster::{Authority, Roster};
 use crate::serf::state::entry::Entry;
 use crate::serf::state::error::StateError;
 use crate::serf::state::member_state::MemberState;
@@ -67,6 +68,8 @@ pub(crate) struct Replica {
     reviews: upkeep::Reviews,
     /// Whether the disk is known to lack values. Even a node without a cluster then needs a peer or an operator.
     has_gaps: bool,
+    /// Whether the disk shows that this node has caught up with a cluster before, and how large that was.
+    is_established: bool,
     trust: trust::TrustState,
 }
 
@@ -95,6 +98,7 @@ impl Replica {
             brought: upkeep::Brought::default(),
             reviews: upkeep::Reviews::default(),
             has_gaps: stored.is_damaged || !(stored.is_complete || stored.values.is_empty()),
+            is_established: stored.is_complete && lineage.is_settled,
             trust: trust::TrustState::default(),
         };
 
@@ -108,6 +112,9 @@ impl Replica {
         // The last run may have ended before a peer had its writes.
         replica.handover.set_news(replica.has_values());
         replica.catch_up.doubt_values(stored.is_complete && replica.has_values());
+        if stored.is_complete {
+            replica.catch_up.record_copy();
+        }
 
         if let Some(state) = stored.member_state
             && !state.is_empty()
@@ -142,6 +149,33 @@ impl Replica {
     /// Whether the shared values are those of the cluster, and not only those of a disk.
     pub(crate) fn is_confirmed(&self, cluster: Cluster) -> bool {
         (cluster == Cluster::None && !self.has_gaps) || self.catch_up.is_caught_up(Set::Values)
+    }
+
+    pub(crate) fn is_possibly_stale(&self) -> bool {
+        self.catch_up.is_possibly_stale()
+    }
+
+    /// Ends the wait for absent members, unless newer values are arriving right now.
+    pub(crate) fn serve_stale(&mut self) {
+        if !self.repairs[Set::Values as usize].is_running() {
+            self.catch_up.serve_stale();
+        }
+    }
+
+    pub(crate) fn has_settled_disk(&self) -> bool {
+        self.is_established
+    }
+
+    /// The live and the absent members that exchange values. At the start, it is the size on the disk.
+    pub(crate) fn cluster_size(&self) -> usize {
+        self.kinship.size()
+    }
+
+    pub(crate) fn authority(&self) -> Authority {
+        Authority {
+            cluster: self.kinship.lineage().cluster,
+            is_caught_up: self.catch_up.is_caught_up(Set::Values),
+        }
     }
 
     /// The entry of a key that is not deleted.
@@ -272,7 +306,11 @@ impl Replica {
 
     fn standing(&self, cluster: Cluster) -> Standing {
         let is_complete = self.is_confirmed(cluster) || self.catch_up.is_readable(Set::Values);
-        Standing { is_complete, lineage: self.kinship.lineage() }
+        Standing {
+            is_complete,
+            is_caught_up: self.catch_up.is_caught_up(Set::Values),
+            lineage: self.kinship.lineage(),
+        }
     }
 
     /// Follows a step of the system's clock.
@@ -388,18 +426,17 @@ impl Replica {
     }
 
     /// Handles a member that has left, or that an operator has removed. It precedes [`Replica::member_changed`].
-    pub(crate) fn member_left(&mut self, cx: &Context, table: &Table, member: &Identity, is_forced: bool) {
+    pub(crate) fn member_left(&mut self, cx: &Context, member: &Identity) {
         if mark::has_state(&member.meta) && member.name != *cx.name() {
-            self.kinship.record_leave(table, is_forced);
             // It may have been the only other holder of some values.
             self.handover.set_news(true);
         }
     }
 
-    /// Handles the removal of a member that this node no longer lists.
-    pub(crate) fn unlisted_member_removed(&mut self, table: &Table) {
-        self.kinship.record_leave(table, true);
-        self.kinship.follow_size(table, false);
+    pub(crate) fn follow_roster(&mut self, cx: &Context, table: &Table, roster: &Roster) {
+        self.kinship.follow_roster(roster);
+        self.reviews.table_version = None;
+        self.follow_size(cx, table);
     }
 
     /// Declares that this node has all state of its cluster, because the cluster begins with it. That is not so for
@@ -479,6 +516,7 @@ impl Replica {
             behind: self.catch_up.behind(),
             date: self.clocks.own_date(cx.now()),
             is_partial: self.kinship.floor() > 0 && !self.catch_up.is_readable(Set::Values),
+            has_copy: self.catch_up.has_unconfirmed_copy(),
             is_volatile: self.handover.has_begun() || self.writer.is_storing(),
             size: self.catch_up.size(),
             ..Digests::default()
@@ -505,7 +543,7 @@ impl Replica {
         cx: &mut Context,
         table: &Table,
         cluster: Cluster,
-        unlisted: impl Fn(&Context) -> Unlisted,
+        seeds: impl Fn(&Context) -> Option<Seeds>,
     ) {
         for repairs in &mut self.repairs {
             if cx.is_due(repairs.due()) {
@@ -516,7 +554,7 @@ impl Replica {
         self.fetches.begin_due(cx, table, &self.sets);
 
         if self.catch_up.behind() != 0 {
-            self.catch_up(cx, table, cluster, unlisted);
+            self.catch_up(cx, table, cluster, seeds);
         }
         self.kinship.set_caught_up(cx, self.catch_up.is_caught_up(Set::Values));
         if self.catch_up.take_news() && table.present() > SMALL_CLUSTER {
@@ -554,7 +592,7 @@ impl Replica {
         cx: &mut Context,
         table: &Table,
         cluster: Cluster,
-        unlisted: impl Fn(&Context) -> Unlisted,
+        seeds: impl Fn(&Context) -> Option<Seeds>,
     ) {
         // No peer would answer a node without the mark.
         let cluster = if check_mark(cx, table).is_ok() { cluster } else { Cluster::Incomplete };
@@ -564,8 +602,9 @@ impl Replica {
         }
 
         let is_repairing = self.repairs.iter().any(Repairs::is_running);
-        let unlisted = unlisted(cx);
-        for peer in self.catch_up.begin_due_round(cx, table, &self.kinship, unlisted, is_repairing) {
+        // The roster of an established node knows the cluster better than a join list does.
+        let seeds = if self.is_established { Some(Seeds::default()) } else { seeds(cx) };
+        for peer in self.catch_up.begin_due_round(cx, table, &self.kinship, seeds, is_repairing) {
             self.send_digests(cx, peer, 0);
         }
     }

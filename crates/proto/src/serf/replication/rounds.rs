@@ -45,7 +45,7 @@ struct Round {
     comparison: Comparison,
     /// The commands of operators. With one, the round needs no majority.
     commands: Vec<CommandId>,
-    /// The largest size of the cluster that a member remembers.
+    /// The largest size of the cluster that a member counts.
     size: usize,
     newest: Voter,
     own_sums: Option<(Instant, Vec<u64>)>,
@@ -66,13 +66,6 @@ impl Voter {
         let witnesses = self.witnesses.max(present.saturating_sub(1));
         (present < size && 2 * witnesses < size).then(|| Obstacle::Restarted(self.name.clone()))
     }
-}
-
-/// A round that all live members have agreed to.
-#[derive(Debug)]
-pub(super) struct Agreed {
-    pub(super) until: u64,
-    pub(super) is_forced: bool,
 }
 
 impl Rounds {
@@ -152,8 +145,8 @@ impl Rounds {
         round.comparison.record(cx, answer, own)
     }
 
-    /// Includes the live members, and ends the round when all have agreed or none makes progress.
-    pub(super) fn advance(&mut self, cx: &mut Context, table: &Table, kinship: &Kinship) -> Option<Agreed> {
+    /// Includes the live members, and ends the round when all have agreed or none makes progress. Returns the agreed stamp.
+    pub(super) fn advance(&mut self, cx: &mut Context, table: &Table, kinship: &Kinship) -> Option<u64> {
         let Round { comparison, commands, size, newest, patience, .. } = self.running.as_mut()?;
         let until = comparison.until();
         if let Some(pending) = comparison.pending() {
@@ -181,7 +174,7 @@ impl Rounds {
         let mut obstacle =
             missing.map(Obstacle::NotAgreed).or_else(|| find_obstacle(cx, table, kinship, size));
         if obstacle.is_none() && until != SETTLING {
-            let (present, _) = kinship.count_members(table);
+            let present = kinship.count_present(table);
             obstacle = if until < self.promised {
                 Some(Obstacle::NotAgreed(cx.name().clone()))
             } else {
@@ -189,7 +182,7 @@ impl Rounds {
             };
         }
 
-        let agreed = obstacle.is_none().then_some(Agreed { until, is_forced });
+        let agreed = obstacle.is_none().then_some(until);
         self.end(cx, obstacle.map_or(Ok(()), Err));
         agreed
     }
@@ -256,7 +249,7 @@ pub(super) fn find_obstacle(cx: &Context, table: &Table, kinship: &Kinship, size
     {
         return Some(Obstacle::Outdated(record.name().clone()));
     }
-    let (present, _) = kinship.count_members(table);
+    let present = kinship.count_present(table);
     (2 * present <= size).then_some(Obstacle::NoMajority { present, size })
 }
 

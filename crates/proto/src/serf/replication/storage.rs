@@ -23,6 +23,8 @@ const RETRY: Duration = Duration::from_secs(5);
 pub(super) struct Standing {
     /// Whether the node has all values that its cluster had at some time.
     pub(super) is_complete: bool,
+    /// Whether it has compared them with a cluster since its start.
+    pub(super) is_caught_up: bool,
     pub(super) lineage: Lineage,
 }
 
@@ -111,7 +113,7 @@ impl Storage {
 
     /// Schedules a write if the standing of a node with values differs from the stored one.
     pub(super) fn record_standing(&mut self, now: Instant, sets: &Sets, standing: Standing) {
-        let is_completed = standing.is_complete && !self.is_complete && has_values(sets, standing);
+        let is_completed = standing.is_complete && !self.is_complete && is_worth_recording(sets, standing);
         if is_completed {
             self.due.get_or_insert(now);
         } else if self.changed_lineage(standing).is_some() {
@@ -187,7 +189,7 @@ impl Storage {
         let store = sets.store(Set::Values);
         let mut addition = Stored {
             values: mem::take(&mut self.replaced),
-            is_complete: standing.is_complete && has_values(sets, standing) && self.dirty.is_empty(),
+            is_complete: standing.is_complete && is_worth_recording(sets, standing) && self.dirty.is_empty(),
             lineage: self.changed_lineage(standing),
             ..Stored::default()
         };
@@ -227,7 +229,7 @@ impl Storage {
     }
 }
 
-/// A node that has never had a value may be about to join a cluster that has some.
-fn has_values(sets: &Sets, standing: Standing) -> bool {
-    sets.store(Set::Values).len() > 0 || standing.lineage.floor > 0
+/// A node that has never had a value or a peer may be about to join a cluster that has some.
+fn is_worth_recording(sets: &Sets, standing: Standing) -> bool {
+    sets.store(Set::Values).len() > 0 || standing.lineage.floor > 0 || standing.is_caught_up
 }

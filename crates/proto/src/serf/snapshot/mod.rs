@@ -9,4 +9,5 @@ mod replay;
 
 pub use record::LineError;
 pub use recorder::Write;
+pub(crate) use replay::BeforeLeave;
 pub use replay::{Replay, Skipped, Snapshot};

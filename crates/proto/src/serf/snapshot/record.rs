@@ -1,18 +1,24 @@
 //! Parses and writes the lines of a snapshot file.
 
 use alloc::format;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
+use core::time::Duration;
 
-use crate::swim::{Address, Name};
+use crate::serf::absence::{Absence, AbsenceKind, NAME_MAX};
+use crate::swim::{Address, Instant, Name};
 
 /// Longest line that is read or written, without its line end. The gossip layer rejects names above 16 KiB.
 pub(super) const LINE_MAX: usize = 32 << 10;
+/// The start of an entry of the roster, with the number of its format. Other programs take the line for a comment.
+const ROSTER_PREFIX: &str = "# roster 1: ";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Record<'a> {
     Alive(&'a [u8], Address),
     NotAlive(&'a [u8]),
+    Absent(&'a [u8], Absence),
     Clock(Clock, u64),
     Leave,
     /// A comment, or a coordinate as written by old versions of HashiCorp's Serf.
@@ -82,6 +88,9 @@ impl<'a> Record<'a> {
         if let Some(name) = line.strip_prefix(b"not-alive: ") {
             return Ok(Self::NotAlive(name));
         }
+        if let Some(rest) = line.strip_prefix(ROSTER_PREFIX.as_bytes()) {
+            return read_absence(rest).ok_or(LineError::Unrecognized);
+        }
         for (clock, fault) in [
             (Clock::Member, LineError::MemberClock),
             (Clock::Event, LineError::EventClock),
@@ -101,12 +110,42 @@ impl<'a> Record<'a> {
         let (prefix, name, suffix) = match *self {
             Self::Alive(name, ref addr) => ("alive: ", name, format!(" {addr}\n")),
             Self::NotAlive(name) => ("not-alive: ", name, "\n".into()),
+            Self::Absent(name, ref absence) => {
+                out.extend_from_slice(absence_prefix(absence).as_bytes());
+                ("", name, "\n".into())
+            }
             Self::Clock(clock, time) => (clock.prefix(), &[][..], format!("{time}\n")),
             Self::Leave => ("leave", &[][..], "\n".into()),
             Self::Nothing => return,
         };
         [prefix.as_bytes(), name, suffix.as_bytes()].iter().for_each(|part| out.extend_from_slice(part));
     }
+}
+
+fn read_absence(line: &[u8]) -> Option<Record<'_>> {
+    let mut words = line.splitn(6, |byte| *byte == b' ');
+    let kind = AbsenceKind::parse(words.next()?)?;
+    let since = Instant::ZERO + Duration::from_secs(number(words.next()?)?);
+    let ltime = number(words.next()?)?;
+    let has_state = number(words.next()?)? != 0;
+    let addr = match str::from_utf8(words.next()?).ok()? {
+        "-" => None,
+        text => Some(text.parse::<SocketAddr>().ok()?.into()),
+    };
+
+    // An editor may have removed the space before an empty name, or have added a carriage return.
+    let name = words.next().unwrap_or_default();
+    let name = name.strip_suffix(b"\r").unwrap_or(name);
+    (name.len() <= NAME_MAX).then_some(Record::Absent(name, Absence { kind, since, ltime, has_state, addr }))
+}
+
+/// The line of an entry of the roster, up to its name.
+fn absence_prefix(absence: &Absence) -> String {
+    let kind = absence.kind.as_str();
+    let since = absence.since.since(Instant::ZERO).as_secs();
+    let addr = absence.addr.as_ref().and_then(Address::socket_addr);
+    let addr = addr.map_or_else(|| "-".into(), |addr| addr.to_string());
+    format!("{ROSTER_PREFIX}{kind} {since} {} {} {addr} ", absence.ltime, u8::from(absence.has_state))
 }
 
 /// Parses decimal digits. Signs and spaces are invalid.

@@ -13,6 +13,7 @@ use core::time::Duration;
 
 use super::record::{self, Clock, Record};
 use super::replay::Snapshot;
+use crate::serf::absence::{Absence, AbsenceKind};
 use crate::serf::stats::Stats;
 use crate::swim::{Address, Instant, Name};
 
@@ -57,6 +58,8 @@ pub(crate) struct Recorder {
     known: BTreeMap<Name, Address>,
     /// The failed members among them that are kept because no other member is present.
     kept: BTreeSet<Name>,
+    /// The roster in the file once all lines are written.
+    roster: BTreeMap<Name, Absence>,
     /// The clocks in the file once all lines are written, indexed by [`Clock`].
     clocks: [u64; 3],
     /// Whether the file states that the event clock is 0.
@@ -110,6 +113,7 @@ impl Recorder {
             me,
             rejoin_after_leave: snapshot.rejoin_after_leave,
             known: snapshot.known.into_iter().collect(),
+            roster: snapshot.roster,
             clocks: [snapshot.member_clock, snapshot.event_clock, snapshot.query_clock],
             has_zero_event_clock: snapshot.has_zero_event_clock,
             is_open: true,
@@ -158,8 +162,33 @@ impl Recorder {
     /// member to contact after a restart. The record is removed when another member joins.
     pub(crate) fn keep(&mut self, name: &Name, addr: &Address) {
         if record::can_hold(name) && addr.socket_addr().is_some() {
+            let absence = self.roster.get(name).cloned();
             self.remember(name, addr);
             self.kept.insert(name.clone());
+            self.set_absence(name, absence);
+        }
+    }
+
+    /// Records an entry of the roster. Its end needs no line, because the member is alive or the entry is too old.
+    pub(crate) fn set_absence(&mut self, name: &Name, absence: Option<Absence>) {
+        if !self.is_recording() || !record::can_hold(name) {
+            return;
+        }
+        let Some(absence) = absence else { return drop(self.roster.remove(name)) };
+
+        if self.known.contains_key(name) {
+            match absence.kind {
+                AbsenceKind::Unheard => {}
+                AbsenceKind::Left => _ = self.remove_member(name),
+                _ => _ = self.kept.insert(name.clone()),
+            }
+        }
+
+        let stored = self.roster.insert(name.clone(), absence.clone());
+        if stored.as_ref() != Some(&absence) {
+            // The decision of an operator must survive a power failure.
+            self.sync |= absence.kind >= AbsenceKind::Dismissed && stored.is_some_and(|it| it.kind.counts());
+            self.write(&Record::Absent(name.as_bytes(), absence));
         }
     }
 
@@ -306,6 +335,9 @@ impl Recorder {
         for (name, addr) in &self.known {
             put(Record::Alive(name.as_bytes(), addr.clone()));
         }
+        for (name, absence) in &self.roster {
+            put(Record::Absent(name.as_bytes(), absence.clone()));
+        }
         let [member_clock, event_clock, query_clock] = self.clocks;
         if self.left.is_none() || self.rejoin_after_leave {
             put(Record::Clock(Clock::Member, member_clock));
@@ -322,6 +354,7 @@ impl Recorder {
     }
 
     fn remember(&mut self, name: &Name, addr: &Address) {
+        self.roster.remove(name);
         self.known.insert(name.clone(), addr.clone());
         self.write(&Record::Alive(name.as_bytes(), addr.clone()));
     }

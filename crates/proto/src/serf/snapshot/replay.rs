@@ -1,17 +1,20 @@
 //! Reads a snapshot file in chunks of any size. The result is the state at its end, and the skipped lines.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::{fmt, mem};
 
 use super::record::{Clock, LINE_MAX, LineError, Record};
+use crate::serf::absence::{Absence, ROSTER_MAX};
 use crate::swim::{Address, Escaped, Name};
 
 /// Most bytes used for the members of a file. About half a million members fit, more than a cluster has.
 const KNOWN_BYTES_MAX: usize = 64 << 20;
 /// Approximate memory of a member, besides its name.
 const MEMBER_BYTES: usize = 128;
+/// Most entries of the roster that are read. The file also has dropped ones, until it is rewritten.
+const ABSENCES_MAX: usize = 4 * ROSTER_MAX;
 /// Most skipped lines that are stored. All others are only counted.
 const SKIPPED_MAX: usize = 16;
 /// Most bytes stored of a skipped line.
@@ -23,6 +26,8 @@ const EXCERPT_MAX: usize = 80;
 pub struct Snapshot {
     /// The last known members, sorted by name. Usually includes the local node.
     pub known: Vec<(Name, Address)>,
+    pub(crate) roster: BTreeMap<Name, Absence>,
+    pub(crate) before_leave: BeforeLeave,
     /// The latest Lamport time of an intent, or 0.
     pub member_clock: u64,
     /// The latest Lamport time of a user event, or 0.
@@ -44,6 +49,14 @@ pub struct Snapshot {
     pub skipped: Vec<Skipped>,
     /// Number of all skipped lines.
     pub skipped_lines: u64,
+}
+
+/// The cluster that a node has last left.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct BeforeLeave {
+    /// The names of its members, present or not.
+    pub(crate) members: BTreeSet<Name>,
+    pub(crate) roster: BTreeMap<Name, Absence>,
 }
 
 /// A skipped line of a snapshot file.
@@ -133,7 +146,16 @@ impl Replay {
     }
 
     fn apply(&mut self, record: Record<'_>) -> Result<(), LineError> {
+        let roster = &mut self.snapshot.roster;
+        if let Record::Alive(name, _) = record {
+            roster.remove(name);
+        }
+
         match record {
+            Record::Absent(name, _) if roster.len() >= ABSENCES_MAX && !roster.contains_key(name) => {
+                return Err(LineError::TooMany);
+            }
+            Record::Absent(name, absence) => _ = roster.insert(name.into(), absence),
             Record::Alive(name, addr) if let Some(known) = self.known.get_mut(name) => *known = addr,
             Record::Alive(name, addr) => {
                 let bytes = self.known_bytes + name.len() + MEMBER_BYTES;
@@ -156,7 +178,13 @@ impl Replay {
             Record::Clock(Clock::Query, time) => self.snapshot.query_clock = time,
             Record::Leave if self.snapshot.rejoin_after_leave => self.snapshot.ignored_leaves += 1,
             Record::Leave => {
-                self.known.clear();
+                let roster = mem::take(roster);
+                let absent = roster.iter().filter(|(_, it)| it.addr.is_some()).map(|(name, _)| name.clone());
+                let members: BTreeSet<Name> = mem::take(&mut self.known).into_keys().chain(absent).collect();
+                if members.len() > 1 {
+                    self.snapshot.before_leave = BeforeLeave { members, roster };
+                }
+
                 self.known_bytes = 0;
                 self.snapshot.member_clock = 0;
                 self.snapshot.event_clock = 0;

@@ -12,7 +12,7 @@ pub struct Lineage {
     pub(crate) former: u64,
     /// Members of the former cluster keep their values if they have this floor.
     pub(crate) former_floor: u64,
-    /// The most members with state that this node has listed at a time, less those that have left since.
+    /// The live and the absent members with state. The roster has their names, if the node has a snapshot file.
     pub(crate) size: u32,
     /// Whether all members have agreed on the ID. It then changes only by a command.
     pub(crate) is_settled: bool,

@@ -15,6 +15,9 @@ pub struct Status {
     pub is_confirmed: bool,
     /// Whether reads succeed: the values are confirmed, or come from a complete disk.
     pub is_readable: bool,
+    /// Whether the values are not confirmed, but are the best that the node could get within
+    /// [`stale_after`](crate::serf::Config::stale_after).
+    pub is_possibly_stale: bool,
     /// Until the values are confirmed: up to 16 names of silent members, and addresses of silent seeds.
     pub awaited: Vec<String>,
     /// For how long the node has known of changes that it cannot fetch. `None` below 5 s.
@@ -55,7 +58,7 @@ pub enum Obstacle {
     NoMajority {
         /// The live members that exchange state.
         present: usize,
-        /// The same with the failed ones.
+        /// The same with the absent ones.
         size: usize,
     },
     /// This member has not confirmed that it has the same deletions.
@@ -85,7 +88,8 @@ pub enum Obstacle {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Decision {
-    /// The silent members and seeds are gone for good. The values that this node can get are those of the cluster.
+    /// The absent members and silent seeds no longer count, on any node. The values that this node can get are those of
+    /// the cluster.
     Accept,
     /// The cluster of this node joins the foreign one. The last write of each key wins.
     Merge,

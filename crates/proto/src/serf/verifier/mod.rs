@@ -51,7 +51,16 @@ pub(crate) struct Verifier {
     started: Instant,
     clock_step: i64,
     /// Newest first.
-    refusals: VecDeque<(String, Instant)>,
+    refusals: VecDeque<Refusal>,
+}
+
+/// A message that has failed a check.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub(crate) text: String,
+    pub(crate) at: Instant,
+    /// The sender, if the cause is its revocation.
+    pub(crate) revoked: Option<Name>,
 }
 
 impl Verifier {
@@ -210,14 +219,19 @@ impl Verifier {
 
     // Refusals
 
-    pub(crate) fn record_refusal(&mut self, now: Instant, text: String) {
-        self.refusals.retain(|(other, _)| *other != text);
+    pub(crate) fn record_refusal(&mut self, refusal: Refusal) {
+        self.refusals.retain(|other| other.text != refusal.text);
         self.refusals.truncate(REFUSALS_MAX - 1);
-        self.refusals.push_front((text, now));
+        self.refusals.push_front(refusal);
+    }
+
+    /// Forgets the refusals of a revoked member that is gone, because they leave nothing for an operator to do.
+    pub(crate) fn member_gone(&mut self, name: &Name) {
+        self.refusals.retain(|refusal| refusal.revoked.as_ref() != Some(name));
     }
 
     pub(crate) fn refusals(&self, now: Instant) -> Vec<(String, Duration)> {
-        self.refusals.iter().map(|(text, at)| (text.clone(), now.since(*at))).collect()
+        self.refusals.iter().map(|refusal| (refusal.text.clone(), now.since(refusal.at))).collect()
     }
 }
 

@@ -7,8 +7,8 @@ use core::time::Duration;
 
 use crate::swim::contacts::contact::ContactReason;
 use crate::swim::contacts::list::{Callee, ContactList};
-use crate::swim::contacts::roster::{Occupant, Surroundings};
 use crate::swim::contacts::schedule::{AfterAck, Due, JoinSchedule};
+use crate::swim::contacts::surroundings::{Occupant, Surroundings};
 use crate::swim::exchange_error::ExchangeError;
 use crate::swim::identity::{Address, Identity, Name, Peer};
 use crate::swim::seeds::{ListId, SeedCommand, SeedEvent, SeedOrigin, SeedState};
@@ -60,6 +60,10 @@ impl Contacts {
     /// Adds a member that has failed, or that the snapshot remembers.
     pub(crate) fn member_lost(&mut self, now: Instant, name: &Name, addr: &Address, reason: ContactReason) {
         self.list.insert_member(now, name, addr, reason);
+        self.begin_member_calls(now);
+    }
+
+    fn begin_member_calls(&mut self, now: Instant) {
         self.next_reconnect.get_or_insert(now + self.reconnect_interval);
         if !self.member_ping_time.is_zero() {
             self.begin_rounds(now);
@@ -104,12 +108,21 @@ impl Contacts {
         }
     }
 
-    /// Ends all calls to a member that an operator has removed, also as a seed. Returns whether it was being called.
-    pub(crate) fn dismiss_member(&mut self, name: &[u8]) -> bool {
-        let Some(addr) = self.list.member(name).map(|peer| peer.addr.clone()) else { return false };
-        self.list.mark_known(&addr);
-        self.forget_member(name);
-        true
+    /// Ends all calls to a member that an operator has removed, also as a seed.
+    pub(crate) fn dismiss_member(&mut self, name: &[u8]) {
+        if let Some(addr) = self.list.member(name).map(|peer| peer.addr.clone()) {
+            self.list.mark_known(&addr);
+            self.forget_member(name);
+        }
+    }
+
+    /// Begins to call a member that is not listed, unless it is being called. Its pings fade from `since` on.
+    pub(crate) fn add_missing(&mut self, now: Instant, since: Instant, name: &Name, addr: &Address) {
+        if self.list.member(name.as_bytes()).is_none() {
+            self.list.insert_member(since, name, addr, ContactReason::Missing);
+            self.list.mark_missing(name);
+            self.begin_member_calls(now);
+        }
     }
 
     pub(crate) fn members(&self, reason: ContactReason) -> impl Iterator<Item = &Peer> {
@@ -137,12 +150,13 @@ impl Contacts {
                 self.steps.push_back(Step::Report(list, event));
             }
             SeedCommand::Forget => self.forget_list(list),
+            SeedCommand::SameHost(addresses) => self.list.record_host(addresses),
         }
     }
 
-    /// The fixed seeds that have never answered.
-    pub(crate) fn unanswered_seeds(&self) -> impl Iterator<Item = &Peer> {
-        self.list.unanswered_seeds()
+    /// The addresses of each fixed seed, and whether one of them has ever answered.
+    pub(crate) fn fixed_seeds(&self) -> BTreeMap<&[Address], bool> {
+        self.list.fixed_seeds()
     }
 
     /// The join lists with a name that does not resolve.
@@ -170,7 +184,7 @@ impl Contacts {
             let is_new = |peer: &Peer| !self.list.has_seeds(list, |contact| contact.peer.addr == peer.addr);
             let unknown = (seeds.iter().map(|(peer, _)| peer))
                 .filter(|peer| origin == SeedOrigin::Sources || is_new(peer))
-                .filter(|peer| cx.roster.occupant(&peer.addr) == Occupant::None);
+                .filter(|peer| cx.members.occupant(&peer.addr) == Occupant::None);
             let unknown = unknown.take(CALLED_AT_ONCE_MAX).cloned().collect();
             self.join_seeds(list, unknown);
         }
@@ -296,11 +310,10 @@ impl Contacts {
     /// Handles the failures of a push/pull with contacts.
     pub(crate) fn push_pull_failed(&mut self, failures: &[(Address, ExchangeError)]) {
         for (addr, error) in failures {
-            if matches!(
-                error,
-                ExchangeError::OtherNode(_) | ExchangeError::Remote(_) | ExchangeError::Malformed(_)
-            ) {
-                self.list.end_pings(addr);
+            match error {
+                ExchangeError::OtherNode(name) => self.list.end_pings_to_name(name),
+                ExchangeError::Remote(_) | ExchangeError::Malformed(_) => self.list.end_pings(addr),
+                _ => {}
             }
         }
     }

@@ -1,11 +1,12 @@
 //! The list of contacts, and the choice of those to call.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
+use core::slice;
 use core::time::Duration;
 
 use crate::swim::contacts::contact::{Contact, ContactReason, HALVINGS_MAX};
-use crate::swim::contacts::roster::{Occupant, Surroundings};
+use crate::swim::contacts::surroundings::{Occupant, Surroundings};
 use crate::swim::identity::{Address, Name, Peer};
 use crate::swim::seeds::{ListId, SeedCommand, SeedOrigin, SeedState};
 use crate::swim::time::Instant;
@@ -36,6 +37,8 @@ pub(super) struct ContactList {
     /// The missing members, by the time of their loss.
     missing: BTreeSet<(Instant, Name)>,
     seeds: Vec<Seed>,
+    /// The addresses of each host name that has several, latest first.
+    hosts: VecDeque<Vec<Address>>,
 }
 
 #[derive(Debug)]
@@ -125,7 +128,7 @@ impl ContactList {
         for (peer, state) in found.iter().take(SeedCommand::SEEDS_MAX) {
             let former =
                 former.iter().map(|seed| &seed.contact).find(|contact| contact.peer.addr == peer.addr);
-            let is_known = *state == SeedState::Answered || cx.roster.occupant(&peer.addr) != Occupant::None;
+            let is_known = *state == SeedState::Answered || cx.members.occupant(&peer.addr) != Occupant::None;
             let reason = match origin {
                 _ if is_known => ContactReason::KnownSeed,
                 SeedOrigin::Names => ContactReason::Seed,
@@ -139,7 +142,7 @@ impl ContactList {
             };
             if is_unanswered(&contact) {
                 // After a lookup alone, the address of a node with peers first gets a push/pull.
-                let is_awaited = former.map_or_else(|| cx.roster.present() <= 1, |former| former.may_ping);
+                let is_awaited = former.map_or_else(|| cx.members.present() <= 1, |former| former.may_ping);
                 contact.may_ping = *state == SeedState::Down || (*state == SeedState::Untried && is_awaited);
             }
             self.seeds.push(Seed { list, origin, contact });
@@ -162,10 +165,22 @@ impl ContactList {
         self.seeds.iter().any(|seed| seed.list == list && is_wanted(&seed.contact))
     }
 
-    /// The fixed seeds that have never answered.
-    pub(super) fn unanswered_seeds(&self) -> impl Iterator<Item = &Peer> {
-        let contacts = self.seeds.iter().map(|seed| &seed.contact);
-        contacts.filter(|contact| contact.reason == ContactReason::Seed).map(|contact| &contact.peer)
+    pub(super) fn record_host(&mut self, mut addresses: Vec<Address>) {
+        addresses.truncate(SeedCommand::SEEDS_MAX);
+        self.hosts.retain(|known| known.iter().any(|addr| !addresses.contains(addr)));
+        self.hosts.push_front(addresses);
+        self.hosts.truncate(SeedCommand::SEEDS_MAX);
+    }
+
+    /// The addresses of each fixed seed, and whether one of them has ever answered.
+    pub(super) fn fixed_seeds(&self) -> BTreeMap<&[Address], bool> {
+        let mut seeds = BTreeMap::new();
+        for Seed { contact, .. } in self.seeds.iter().filter(|seed| seed.origin == SeedOrigin::Names) {
+            let host = self.hosts.iter().find(|addresses| addresses.contains(&contact.peer.addr));
+            let addresses = host.map_or_else(|| slice::from_ref(&contact.peer.addr), Vec::as_slice);
+            *seeds.entry(addresses).or_default() |= !is_unanswered(contact);
+        }
+        seeds
     }
 
     /// Ends the calls to the seeds at the address of a live member.
@@ -189,7 +204,7 @@ impl ContactList {
     /// Records a push/pull with a seed. Returns whether it is news: a seed that is leaving still answers for a moment,
     /// and a source may list a second address of a member.
     pub(super) fn record_seed_join(&mut self, cx: &Surroundings<'_>, addr: &Address) -> bool {
-        let is_member = cx.roster.occupant(addr) == Occupant::Present;
+        let is_member = cx.members.occupant(addr) == Occupant::Present;
         let mut is_news = false;
         for seed in self.seeds_at(addr) {
             if seed.contact.reason == ContactReason::LeftSeed {
@@ -249,7 +264,7 @@ impl ContactList {
         }
 
         chosen.retain(|callee| {
-            let is_taken_over = cx.roster.occupant(&callee.peer.addr) == Occupant::Present;
+            let is_taken_over = cx.members.occupant(&callee.peer.addr) == Occupant::Present;
             if is_taken_over {
                 self.end_pings(&callee.peer.addr);
             }
@@ -263,7 +278,7 @@ impl ContactList {
         let reasons = [ContactReason::Failed, ContactReason::Silent, ContactReason::Missing];
         let Contact { peer, reason, .. } = draw(cx, &reasons, self.members.values())?.clone();
 
-        if reason == ContactReason::Missing && cx.roster.occupant(&peer.addr) == Occupant::Present {
+        if reason == ContactReason::Missing && cx.members.occupant(&peer.addr) == Occupant::Present {
             // Another member has taken over the address.
             self.remove_member(peer.name());
             return None;
@@ -296,6 +311,14 @@ impl ContactList {
         let seeds = self.seeds.iter_mut().map(|seed| &mut seed.contact);
         for contact in self.members.values_mut().chain(seeds) {
             contact.may_ping &= !contact.peer.addr.same_socket(addr);
+        }
+    }
+
+    /// Ends the pings to one name. The node at its address may be another lost member.
+    pub(super) fn end_pings_to_name(&mut self, name: &Name) {
+        let seeds = self.seeds.iter_mut().map(|seed| &mut seed.contact);
+        for contact in seeds.chain(self.members.get_mut(name)) {
+            contact.may_ping &= contact.peer.name.as_ref() != Some(name);
         }
     }
 

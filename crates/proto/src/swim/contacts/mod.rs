@@ -7,7 +7,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `contact` | an entry, the reasons, and the rate of each reason |
-//! | `roster` | the member list of either layer |
+//! | `surroundings` | the member list of either layer |
 //! | `list` | stores the entries, and draws those to call |
 //! | `schedule` | when a join list is joined and looked up |
 //! | `calls` | the timers; returns the pings, push/pulls and reports to the owner |
@@ -17,12 +17,12 @@
 mod calls;
 mod contact;
 mod list;
-mod roster;
 mod schedule;
+mod surroundings;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use calls::{Contacts, Step};
 pub(crate) use contact::ContactReason;
 pub(crate) use list::Callee;
-pub(crate) use roster::{Occupant, Others, Roster, Surroundings};
+pub(crate) use surroundings::{MemberList, Occupant, Others, Surroundings};

@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use crate::swim::backoff::Backoff;
 use crate::swim::contacts::contact::SEED_PING_TIME;
-use crate::swim::contacts::roster::{Others, Surroundings};
+use crate::swim::contacts::surroundings::{Others, Surroundings};
 use crate::swim::seeds::{SeedEvent, SeedOrigin, SeedPurpose, SeedSettings};
 use crate::swim::time::Instant;
 
@@ -109,7 +109,7 @@ impl JoinSchedule {
 
     /// Follows the member list. Call it after each input.
     pub(super) fn follow_members(&mut self, cx: &mut Surroundings<'_>) {
-        let is_isolated = self.isolation.needs_join(cx.roster.others());
+        let is_isolated = self.isolation.needs_join(cx.members.others());
         let needs_join = !self.is_remainder() && (self.first_failures.is_some() || is_isolated);
 
         if needs_join && !self.needs_join {
@@ -197,7 +197,7 @@ impl JoinSchedule {
         };
         let mut failing = [SeedOrigin::Names, SeedOrigin::Sources].into_iter().filter(is_failing);
         let count = failing.clone().count();
-        if count == 0 || cx.roster.others() == Others::Present {
+        if count == 0 || cx.members.others() == Others::Present {
             return None;
         }
 
@@ -231,7 +231,7 @@ impl JoinSchedule {
     /// Ends an attempt, and schedules the next one.
     pub(super) fn end_attempt(&mut self, cx: &mut Surroundings<'_>, has_answer: bool) -> SeedEvent {
         self.job = None;
-        let has_peers = cx.roster.others() == Others::Present;
+        let has_peers = cx.members.others() == Others::Present;
         let interval = self.settings.interval;
 
         let Some(failures) = &mut self.first_failures else {

@@ -7,7 +7,7 @@ use core::time::Duration;
 use super::calls::{Contacts, ROUND, Step};
 use super::contact::{ContactReason, HALF_LIFE, HALVINGS_MAX, SEED_PING_TIME};
 use super::list::{MEMBER_LEN_MAX, MEMBER_PINGS_MAX, MISSING_MAX};
-use super::roster::{Occupant, Others, Roster, Surroundings};
+use super::roster::{MemberList, Occupant, Others, Surroundings};
 use crate::swim::exchange_error::ExchangeError;
 use crate::swim::fixtures::{address, identity};
 use crate::swim::identity::{Address, Name, Peer};
@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(30);
 /// A cluster of this many members, of which those at the addresses are named.
 struct Cluster(usize, Vec<Address>);
 
-impl Roster for Cluster {
+impl MemberList for Cluster {
     fn present(&self) -> usize {
         self.0
     }
@@ -66,7 +66,7 @@ impl Node {
     fn with<T>(&mut self, call: impl FnOnce(&mut Contacts, &mut Surroundings<'_>) -> T) -> T {
         call(
             &mut self.contacts,
-            &mut Surroundings { now: self.now, rng: &mut self.rng, roster: &self.cluster },
+            &mut Surroundings { now: self.now, rng: &mut self.rng, members: &self.cluster },
         )
     }
 
@@ -191,6 +191,17 @@ fn address_that_another_node_has_taken_over_is_not_pinged() {
     by_stranger.contacts.push_pull_failed(&[(addr, ExchangeError::OtherNode(name))]);
 
     assert_eq!([by_member.calls(INTERVAL).0, by_stranger.calls(INTERVAL).0], [0, 0]);
+}
+
+#[test]
+fn wrong_name_at_an_address_does_not_end_the_pings_to_another_one() {
+    let mut node = Node::among(1);
+    node.lose(1);
+
+    let addr = Address::new(&[10, 0, 0, 1], 1);
+    node.contacts.push_pull_failed(&[(addr, ExchangeError::OtherNode("former".into()))]);
+
+    assert!(node.calls(INTERVAL).0 > 0);
 }
 
 #[test]

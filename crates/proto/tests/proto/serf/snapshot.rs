@@ -185,7 +185,8 @@ fn rejoin_attempts_end_after_join_leave_shutdown_or_timeout() {
     let mut c = lonely(|config| config.reconnect_timeout = Duration::from_secs(100));
     c.run(Duration::from_secs(600));
     assert_eq!(c.lines(0).iter().filter(|l| **l == "Failed to re-join any previously known node").count(), 1);
-    assert_eq!((c.next(), c.alive(0)), (None, 1));
+    assert_eq!(c.alive(0), 1);
+    assert!(reported(&c, 0, "attempting reconnect") > 0, "the rare calls to expired members go on");
 }
 
 #[test]

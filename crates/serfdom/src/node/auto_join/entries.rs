@@ -61,6 +61,7 @@ impl Entries {
         let mut failed = Vec::new();
         let mut add = |mut targets: JoinTargets| {
             self.node.joiner.remove_unfit(&mut targets);
+            targets.hosts().for_each(|host| self.send(host));
             failed.extend(targets.failures());
             peers.extend(targets.peers());
             targets.peers()

@@ -51,6 +51,8 @@ impl<A: NodeAddress> SerfJoiner<A> {
 impl<A: NodeAddress> Joiner for SerfJoiner<A> {
     fn attempt(&self, mut targets: JoinTargets) -> Pending<'_, Result<Joined, Error>> {
         self.remove_unfit(&mut targets);
+        // The command holds for all lists, so any number will do.
+        targets.hosts().for_each(|host| self.send(0, host));
         let peers = targets.peers();
         let ignore_old = self.ignores_old_events();
 

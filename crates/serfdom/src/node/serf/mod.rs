@@ -358,6 +358,17 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         members.iter().filter_map(convert_member).collect()
     }
 
+    /// The names of the members that have failed, or have not answered since this node started, sorted.
+    ///
+    /// Unlike [`Serf::members`], this includes what the snapshot file and the peers know. A name stays until its member
+    /// returns, an operator removes it, or `reconnect_timeout` has passed.
+    ///
+    /// # Panics
+    /// If a [callback](Serf#callbacks) of this node calls it.
+    pub fn absent_members(&self) -> Vec<Name> {
+        self.read(Node::absent_members)
+    }
+
     /// Returns a watch that waits for changes of the member list, or of a [condition](Serf::conditions). The first
     /// one may already have happened.
     pub fn watch_members(&self) -> MemberWatch<I, A> {
@@ -594,6 +605,18 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
             SerfHandler::watch(&self.inner.driver, subject).next(|_, _| Ok(())).await?;
         }
         Ok(())
+    }
+
+    /// Waits until the shared values are confirmed, or are the best that this node could get in time.
+    #[doc(hidden)]
+    pub async fn wait_for_values(&self) -> Result<(), Error> {
+        SerfHandler::watch(&self.inner.driver, Subject::Service).next(|_, _| Ok(())).await
+    }
+
+    /// See [`Node::has_partial_view`].
+    #[doc(hidden)]
+    pub fn has_partial_view(&self) -> bool {
+        self.read(Node::has_partial_view)
     }
 
     /// How complete the view of this node is.

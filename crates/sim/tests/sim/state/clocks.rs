@@ -125,3 +125,23 @@ fn repetition_does_not_undo_a_later_write_of_its_node() {
     assert_eq!(state_result(sim, first), Ok(()));
     assert_eq!([0, 1].map(|at| value(sim, at, "k")), [Some("second"); 2]);
 }
+
+#[test]
+fn write_that_waits_for_copies_can_take_effect_after_one_that_has_replaced_it() {
+    let sim = &mut cluster(3);
+    sim.network.partitions.insert(0, 1);
+    sim.step_clock(0, nanos(YEAR));
+    put(sim, 0, "k", "fast");
+    sim.run(5 * MS);
+    let waiting = begin_write(sim, 1, Write::put("k", "waiting").with_copies(3));
+    sim.run(2 * MS);
+    assert_eq!(value(sim, 2, "k"), Some("waiting"));
+    put(sim, 2, "k", "reaction");
+
+    // The fast clock defeats both writes before the first one is repeated.
+    sim.network.heal();
+    assert!(sim.until(400 * MS, MS, |sim| (0..3).all(|at| value(sim, at, "k") == Some("fast"))));
+
+    assert_eq!(state_result(sim, waiting), Ok(()));
+    assert_eq!([0, 1, 2].map(|at| value(sim, at, "k")), [Some("waiting"); 3]);
+}

@@ -15,6 +15,7 @@ mod parts;
 mod paths;
 mod requests;
 mod restarts;
+mod roster;
 mod waits;
 mod writes;
 

@@ -3,12 +3,12 @@
 use serfdom_proto::serf::snapshot::Replay;
 use serfdom_proto::serf::state::{Decision, StateError, Write};
 use serfdom_proto::serf::{Command, Config};
-use serfdom_proto::swim::{SeedCommand, SeedOrigin, SeedPurpose, SeedSettings, SeedState};
+use serfdom_proto::swim::{Address, Peer, SeedCommand, SeedOrigin, SeedPurpose, SeedSettings, SeedState};
 use serfdom_sim::{Fault, NodeIndex, Sim};
 
 use crate::state::{SECOND, await_agreement, decide, newcomer, node, put, status, value, with_disk, write};
 
-fn cluster_with_snapshots(nodes: usize) -> Sim {
+pub(super) fn cluster_with_snapshots(nodes: usize) -> Sim {
     let mut sim = Sim::new(1);
     for at in 0..nodes {
         let snapshot = Some(Replay::new(false).finish());
@@ -22,7 +22,7 @@ fn cluster_with_snapshots(nodes: usize) -> Sim {
 }
 
 /// Tells a node that these seeds have not answered its join.
-fn report_silent_seeds(sim: &mut Sim, at: NodeIndex, seeds: impl Iterator<Item = NodeIndex>) {
+pub(super) fn report_silent_seeds(sim: &mut Sim, at: NodeIndex, seeds: impl Iterator<Item = NodeIndex>) {
     let seeds = seeds.map(|seed| (sim.peer(seed), SeedState::Down)).collect();
     let settings = SeedSettings::new(SeedPurpose::Remainder, 30 * SECOND);
     let found = SeedCommand::Found { origin: SeedOrigin::Names, seeds, has_failed_lookup: false };
@@ -31,13 +31,13 @@ fn report_silent_seeds(sim: &mut Sim, at: NodeIndex, seeds: impl Iterator<Item =
     }
 }
 
-fn force_leave(sim: &mut Sim, at: NodeIndex, of: NodeIndex) {
+pub(super) fn force_leave(sim: &mut Sim, at: NodeIndex, of: NodeIndex) {
     let name = sim.name(of);
     sim.command(at, |id| Command::ForceLeave { id, name, prune: true });
 }
 
 #[test]
-fn old_disk_and_a_new_node_wait_for_the_cluster() {
+fn old_disk_and_a_new_node_serve_stale_values_until_the_cluster_is_back() {
     let sim = &mut cluster_with_snapshots(5);
     sim.kill(4);
     write(sim, 0, Write::delete("k").with_copies(4)).unwrap();
@@ -46,11 +46,18 @@ fn old_disk_and_a_new_node_wait_for_the_cluster() {
     sim.start(4).unwrap();
     let new = sim.add(newcomer(5)).unwrap();
     sim.join(new, 4);
-    sim.run(60 * SECOND);
+    sim.run(15 * SECOND);
 
     assert_eq!((status(sim, 4).is_readable, status(sim, 4).is_confirmed), (true, false));
     assert_eq!(status(sim, 4).awaited.len(), 4);
     assert_eq!(node(sim, new).value("k").err(), Some(StateError::NotCaughtUp));
+
+    sim.run(10 * SECOND);
+    assert_eq!(value(sim, new, "k"), Some("v"));
+    for at in [4, new] {
+        assert!(status(sim, at).is_possibly_stale && !status(sim, at).is_confirmed);
+        assert_eq!(status(sim, at).awaited.len(), 4);
+    }
 
     (0..2).for_each(|at| sim.start(at).unwrap());
     assert!(sim.until(30 * SECOND, SECOND, |sim| sim.nodes().all(|node| !node.awaits_values())));
@@ -150,4 +157,42 @@ fn further_members_do_not_prolong_the_wait_after_an_acceptance() {
     }
 
     assert!(status(sim, 0).is_confirmed);
+}
+
+/// Starts three new nodes whose join lists have all three, and three addresses that never answer.
+fn cluster_with_dead_addresses(are_second_addresses: bool) -> Sim {
+    let mut sim = Sim::new(1);
+    (0..3).for_each(|at| _ = sim.add(newcomer(at)).unwrap());
+    for at in 0..3 {
+        let mut commands = vec![SeedCommand::Follow(SeedSettings::new(SeedPurpose::Remainder, 30 * SECOND))];
+        let mut seeds = Vec::new();
+        for seed in 0..3 {
+            let addr = Address::new(&[10, 9, 9, seed as u8], 7946);
+            commands.extend(
+                are_second_addresses.then(|| SeedCommand::SameHost(vec![addr.clone(), sim.addr(seed)])),
+            );
+            seeds.extend([
+                (sim.peer(seed), SeedState::Answered),
+                (Peer { addr, name: None }, SeedState::Down),
+            ]);
+        }
+        commands.push(SeedCommand::Found { origin: SeedOrigin::Names, seeds, has_failed_lookup: false });
+        commands.into_iter().for_each(|command| _ = sim.command(at, |_| Command::Seeds(1, command)));
+        sim.join(at, 0);
+    }
+    sim
+}
+
+#[test]
+fn seed_with_two_addresses_counts_once() {
+    let sim = &mut cluster_with_dead_addresses(true);
+    assert!(sim.until(3 * SECOND, SECOND, |sim| sim.nodes().all(|node| !node.awaits_values())));
+}
+
+#[test]
+fn new_cluster_serves_although_half_of_its_seeds_are_retired() {
+    let sim = &mut cluster_with_dead_addresses(false);
+    put(sim, 0, "k", "v");
+    await_agreement(sim, 25 * SECOND);
+    assert!(status(sim, 1).is_possibly_stale);
 }

@@ -256,7 +256,7 @@ impl Replica {
         };
         for set in [Set::MemberStates, Set::Parts].into_iter().filter(|set| is_source && is_kept(set)) {
             let source =
-                Source { peer: peer.clone(), is_behind: digests.is_behind(set), size: Some(0), new_floor: 0 };
+                Source { is_behind: digests.is_behind(set), size: Some(0), ..Source::unproven(peer.clone()) };
             self.compare(cx, set, digests.of(set), source);
         }
 
@@ -291,20 +291,21 @@ impl Replica {
         let is_behind = digests.is_behind(Set::Values) || header.floor < floor;
         let is_counting = digests.is_behind(Set::Values) && digests.date != 0 && digests.size == 0;
 
-        // No cluster is larger than the member limit, and a false size would stay on the disk.
-        let peer_size = (digests.size as usize).min(cx.config().gossip.limits.max_members);
-        if !digests.is_behind(Set::Values) && !self.catch_up.is_caught_up(Set::Values) {
-            self.kinship.raise_size(peer_size);
-        }
         if is_equal && !digests.is_volatile {
             self.handover.set_news(false);
         }
-        let size = (!is_counting).then_some(peer_size);
+        let size = (!is_counting).then_some(digests.size as usize);
         self.compare(
             cx,
             Set::Values,
             digests.values,
-            Source { peer: peer.clone(), is_behind, size, new_floor },
+            Source {
+                peer: peer.clone(),
+                is_behind,
+                size,
+                new_floor,
+                has_copy: digests.has_copy && header.floor >= floor,
+            },
         );
     }
 
@@ -339,7 +340,7 @@ impl Replica {
         let repairs = &mut self.repairs[Set::Values as usize];
         // Only digests show whether a higher floor can be taken over.
         if header.floor <= self.kinship.floor() && repairs.may_begin(cx, true) {
-            repairs.begin(cx, Source { peer, is_behind: true, size: None, new_floor: 0 });
+            repairs.begin(cx, Source::unproven(peer));
         }
     }
 
@@ -354,7 +355,7 @@ impl Replica {
     ) {
         let header = &message.header;
         let question = question.filter(|_| message.set == Set::Values);
-        let Question { until, wants_stored, is_forced, .. } = question.unwrap_or_default();
+        let Question { until, wants_stored, .. } = question.unwrap_or_default();
         let is_proposal = until > 0 && !wants_stored;
         if is_proposal {
             let is_alike =
@@ -362,9 +363,7 @@ impl Replica {
             if !is_alike || !self.rounds.promise(until, self.clocks.date(cx.now())) {
                 return self.send_digests(cx, peer, 0);
             }
-            if is_forced {
-                self.kinship.follow_size(table, true);
-            }
+            self.follow_size(cx, table);
         }
 
         let store = self.sets.store(message.set);

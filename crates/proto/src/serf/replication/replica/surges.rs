@@ -42,7 +42,7 @@ impl Replica {
         let index = self.sets.store(Set::MemberStates).index();
         let repairs = &mut self.repairs[Set::MemberStates as usize];
         if !repairs.is_running() && repairs.has_new_members(cx) && index.len() < table.present() {
-            let source = Source { peer, is_behind: true, size: None, new_floor: 0 };
+            let source = Source::unproven(peer);
             repairs.begin_without_sums(cx, index, source);
         }
     }

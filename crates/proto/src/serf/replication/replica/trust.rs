@@ -207,7 +207,7 @@ impl Replica {
         }
 
         let has_records = table.get(peer.name()).is_some_and(|record| Set::Records.is_kept_by(record));
-        let source = Source { peer: peer.clone(), is_behind: true, size: Some(0), new_floor: 0 };
+        let source = Source { size: Some(0), ..Source::unproven(peer.clone()) };
         if has_records {
             self.compare(cx, Set::Records, digests.records, source.clone());
         }

@@ -9,15 +9,11 @@ use core::time::Duration;
 use super::{INFORMED_PEERS, Replica, check_mark};
 use crate::serf::command::{Failure, Outcome};
 use crate::serf::context::Context;
-use crate::serf::mark;
-use crate::serf::member;
 use crate::serf::members::table::Table;
 use crate::serf::replication::catch_up::Cluster;
 use crate::serf::replication::index::SETTLING;
 use crate::serf::replication::kinship::DISCARDED;
-use crate::serf::replication::rounds::{
-    Agreed, find_obstacle, has_many_deletions, is_worthwhile, other_initiator,
-};
+use crate::serf::replication::rounds::{find_obstacle, has_many_deletions, is_worthwhile, other_initiator};
 use crate::serf::replication::sets::Set;
 use crate::serf::state::{
     DELETION_BYTES_MAX, DELETIONS_MAX, Decision, Obstacle, SHARED_BYTES_MAX, SHARED_KEYS_MAX, StateError,
@@ -34,7 +30,7 @@ const WARNING_PERCENT: usize = 80;
 const WARNING_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// The pause between two looks for a round that is due.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
-/// Most names in the status and in a log line.
+/// Most names in a log line.
 const NAMES_MAX: usize = 16;
 
 /// When the store is looked at, and what has been reported.
@@ -45,7 +41,7 @@ pub(super) struct Reviews {
     /// When this node first had a peer.
     joined_at: Option<Instant>,
     /// The version of the member list that the size of the cluster follows.
-    table_version: Option<u64>,
+    pub(super) table_version: Option<u64>,
     next_warning: Instant,
     is_lag_logged: bool,
 }
@@ -83,8 +79,8 @@ impl Replica {
         if let Some(comparison) = self.rounds.comparison() {
             comparison.ask(cx, table, &self.kinship, digest);
         }
-        if let Some(agreed) = self.rounds.advance(cx, table, &self.kinship) {
-            self.apply_agreement(cx, table, &agreed);
+        if let Some(until) = self.rounds.advance(cx, table, &self.kinship) {
+            self.apply_agreement(cx, table, until);
         }
     }
 
@@ -107,7 +103,7 @@ impl Replica {
         }
         self.reviews.next = Some(cx.now() + REVIEW_INTERVAL);
 
-        self.follow_size(table);
+        self.follow_size(cx, table);
         if !self.rounds.may_begin(cx.now()) || self.find_own_obstacle(cx, table, cluster).is_some() {
             return;
         }
@@ -137,18 +133,15 @@ impl Replica {
             .or_else(|| other_initiator(cx, table, &self.kinship).map(Obstacle::Delegated))
     }
 
-    fn apply_agreement(&mut self, cx: &mut Context, table: &Table, agreed: &Agreed) {
+    fn apply_agreement(&mut self, cx: &mut Context, table: &Table, until: u64) {
         // A floor is only valid within its cluster.
         self.kinship.settle(cx);
-        if agreed.is_forced {
-            self.kinship.follow_size(table, true);
-        }
 
-        if agreed.until > self.kinship.floor().max(SETTLING) {
+        if until > self.kinship.floor().max(SETTLING) {
             let index = self.sets.store(Set::Values).index();
-            let old = index.iter().filter(|entry| entry.is_deleted && entry.stamp <= agreed.until);
+            let old = index.iter().filter(|entry| entry.is_deleted && entry.stamp <= until);
             let keys = old.map(|entry| entry.key.clone()).collect();
-            self.take_floor(cx, agreed.until, keys);
+            self.take_floor(cx, until, keys);
         }
         self.kinship.take_news();
         self.inform_peers(cx, table, INFORMED_PEERS);
@@ -195,9 +188,14 @@ impl Replica {
         }
     }
 
-    fn follow_size(&mut self, table: &Table) {
-        if self.has_values() && self.reviews.table_version.replace(table.version()) != Some(table.version()) {
-            self.kinship.follow_size(table, false);
+    pub(super) fn follow_size(&mut self, cx: &Context, table: &Table) {
+        // A node that has left, or that has no mark, would not count itself.
+        let is_member = cx.is_alive() && check_mark(cx, table).is_ok();
+        if is_member
+            && self.has_values()
+            && self.reviews.table_version.replace(table.version()) != Some(table.version())
+        {
+            self.kinship.follow_size(table);
         }
     }
 }
@@ -308,7 +306,7 @@ impl Replica {
 impl Replica {
     /// Does what needs no deadline of its own. It runs before each probe.
     pub(super) fn review(&mut self, cx: &mut Context, table: &Table) {
-        self.follow_size(table);
+        self.follow_size(cx, table);
         if let Some(name) = self.clocks.review(cx) {
             self.ask_for_date(cx, table, &name);
         }
@@ -382,19 +380,9 @@ impl Replica {
         self.kinship.foreign().filter(|name| table.is_present(name.as_bytes()))
     }
 
-    /// `unlisted` names the silent members and seeds that are not in the table.
-    pub(crate) fn status(
-        &self,
-        cx: &Context,
-        table: &Table,
-        cluster: Cluster,
-        unlisted: impl Iterator<Item = String>,
-    ) -> Status {
+    pub(crate) fn status(&self, cx: &Context, table: &Table, cluster: Cluster) -> Status {
         let is_marked = check_mark(cx, table).is_ok();
         let is_confirmed = is_marked && self.is_confirmed(cluster);
-        let failed = (table.with_status(member::Status::Failed))
-            .filter(|record| mark::has_state(&record.identity().meta))
-            .map(|record| record.name().to_string());
 
         let lineage = self.kinship.lineage();
         let usage = self.sets.store(Set::Values).usage();
@@ -406,7 +394,8 @@ impl Replica {
         Status {
             is_confirmed,
             is_readable: self.check_caught_up(cx, table, cluster, Set::Values).is_ok(),
-            awaited: failed.chain(unlisted).take(if is_confirmed { 0 } else { NAMES_MAX }).collect(),
+            is_possibly_stale: !is_confirmed && is_marked && self.is_possibly_stale(),
+            awaited: Vec::new(),
             lag: self.lag(cx.now()),
             cluster: of_admin.or_else(|| lineage.is_settled.then_some(lineage.cluster)),
             foreign: self.live_foreign(table).cloned().collect(),

@@ -23,6 +23,8 @@ pub(crate) enum Subject {
     Values(String),
     /// Only the moment at which the values are those of the cluster, and not just those of the disk.
     Confirmation,
+    /// Like `Confirmation`, but possibly stale values will do.
+    Service,
     MemberStates,
 }
 
@@ -30,7 +32,8 @@ impl Subject {
     fn check_caught_up(&self, node: &Node) -> Result<(), StateError> {
         match self {
             Self::Confirmation if node.awaits_values() => Err(StateError::NotCaughtUp),
-            Self::Values(_) | Self::Confirmation => node.value("").map(drop),
+            Self::Service if !node.serves_values() => Err(StateError::NotCaughtUp),
+            Self::Values(_) | Self::Confirmation | Self::Service => node.value("").map(drop),
             Self::MemberStates => node.member_state(b"").map(drop),
         }
     }

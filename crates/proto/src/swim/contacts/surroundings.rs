@@ -7,7 +7,7 @@ use crate::swim::rng::Rng;
 use crate::swim::time::Instant;
 
 /// The member list of either layer.
-pub(crate) trait Roster {
+pub(crate) trait MemberList {
     /// The number of members that have neither left nor failed, this node included.
     fn present(&self) -> usize;
 
@@ -50,18 +50,18 @@ pub(crate) enum Occupant {
 pub(crate) struct Surroundings<'a> {
     pub(crate) now: Instant,
     pub(crate) rng: &'a mut Rng,
-    pub(crate) roster: &'a dyn Roster,
+    pub(crate) members: &'a dyn MemberList,
 }
 
 impl Surroundings<'_> {
     /// Whether this node makes one of the calls that the whole cluster should make. All members draw alike, so the
     /// traffic does not grow with the cluster.
     pub(super) fn draws_share_of(&mut self, calls: f64) -> bool {
-        self.rng.unit() * (self.roster.present() as f64) < calls
+        self.rng.unit() * (self.members.present() as f64) < calls
     }
 }
 
-impl Roster for Members {
+impl MemberList for Members {
     fn present(&self) -> usize {
         Self::present(self)
     }
