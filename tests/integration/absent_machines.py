@@ -53,6 +53,10 @@ def failed_members(machine):
     return {name for name, status in machine.statuses().items() if status == "failed"}
 
 
+def absent_members(machine):
+    return set(json.loads(machine.attempt("kv status -format=json").stdout).get("absent", []))
+
+
 def stale_gauge(machine):
     return re.findall(r"(?m)^\w+_possibly_stale (\S+)$", machine.http("GET", "/metrics").body)
 
@@ -77,9 +81,8 @@ def expect_refusal(machine, command, absent):
 
 def expect_reported(machine, absent):
     until(f"the exit code of `serf status` on {machine}", lambda: machine.attempt("status").returncode, 2)
-    expect([machine], failed_members, names(absent))
-    for command in ("status", "members -status=failed"):
-        expect_words(machine.attempt(command), ["failed", *names(absent)])
+    expect([machine], absent_members, names(absent))
+    expect_words(machine.attempt("status"), ["Down", *names(absent)])
 
 
 def expect_serving(machines):
@@ -161,11 +164,11 @@ def force_leave_counts_on_a_peer_that_has_rebooted(cluster):
 
     for machine in lost:
         n1.command(f"force-leave {machine}")
-    expect([n1, n2], failed_members, set())
+    expect([n1, n2], absent_members, set())
 
     cluster.reboot([n1, n2])
     expect_confirmed([n1, n2])
-    expect([n1, n2], failed_members, set())
+    expect([n1, n2], absent_members, set())
 
 
 @case
@@ -177,11 +180,11 @@ def one_accept_counts_everywhere_and_after_a_reboot(cluster):
 
     n1.command("kv accept")
     expect_serving([n1, n2])
-    expect([n1, n2], failed_members, set())
+    expect([n1, n2], absent_members, set())
 
     cluster.reboot([n1, n2])
     expect_confirmed([n1, n2])
-    expect([n1, n2], failed_members, set())
+    expect([n1, n2], absent_members, set())
 
 
 @case
@@ -296,7 +299,7 @@ def new_member_learns_the_absent_names(cluster):
     expect_reported(newcomer, [lost])
 
     newcomer.command(f"force-leave {lost}")
-    expect(cluster.running, failed_members, set())
+    expect(cluster.running, absent_members, set())
 
 
 # Serving needs no majority.

@@ -7,7 +7,7 @@ from testbed.cluster import Cluster
 from testbed.machine import Machine
 
 # The doctor remembers these findings for some minutes after a fault.
-AFTERMATH = {"flapping", "overloaded", "clock-jump", "duplicate-name", "refused"}
+AFTERMATH = {"flapping", "overloaded", "clock-jump"}
 
 
 def compare_views(cluster: Cluster, values: set[str]) -> list[str]:

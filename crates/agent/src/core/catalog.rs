@@ -47,6 +47,11 @@ pub(crate) enum Incomplete {
 }
 
 impl Incomplete {
+    /// Fails if the absence of this service from the catalog proves nothing.
+    pub(crate) fn check_service(catalog: &Catalog, name: Option<&str>) -> Result<(), Self> {
+        if name.is_some_and(|name| catalog.may_lack_service(name)) { Err(Self::Services) } else { Ok(()) }
+    }
+
     fn check(reached: Readiness, wanted: Readiness) -> Result<(), Self> {
         match reached {
             _ if reached >= wanted => Ok(()),
@@ -122,6 +127,15 @@ impl LiveCatalog {
         Ok(catalog)
     }
 
+    /// Like [`Self::settled`], but only if the catalog [serves its services](Catalog::serves_services).
+    pub(crate) async fn with_services(&self) -> Result<Arc<Catalog>, Incomplete> {
+        let catalog = self.settled().await;
+        if !catalog.serves_services() {
+            Incomplete::check(catalog.readiness(), Readiness::HasMemberStates)?;
+        }
+        Ok(catalog)
+    }
+
     /// Fails like [`Self::complete`], but builds no catalog.
     pub(crate) async fn require(&self, wanted: Readiness) -> Result<(), Incomplete> {
         self.wait_for(wanted).await;
@@ -168,7 +182,7 @@ impl LiveCatalog {
     }
 
     fn step(&self) -> Option<Arc<Catalog>> {
-        self.with_follower(|follower| follower.step(self.serf.readiness()))
+        self.with_follower(|follower| follower.step(self.serf.readiness(), self.serf.has_partial_view()))
     }
 
     fn with_follower<T>(&self, work: impl FnOnce(&mut Follower) -> T) -> T {

@@ -9,12 +9,13 @@ pub(crate) mod participant;
 mod plan;
 pub(crate) mod rotation;
 
-use serfdom::{KeyReport, Member, Serf, Status};
+use serfdom::{KeyReport, Member, Name, Serf, Status};
 use zeroize::Zeroizing;
 
 use self::faults::first_of;
 use crate::config::Config;
 use crate::config::keyring::decode_base64;
+use crate::model::confirmation::unlisted_absent;
 use crate::support::text::logged_name;
 
 /// A key in base64, as a client has sent it.
@@ -58,7 +59,11 @@ impl KeyCommand {
             Self::List => serf.keys().list().await?,
         };
 
-        let warnings = if self.is_change() { warnings(&report, &serf.members()) } else { Vec::new() };
+        let warnings = if self.is_change() {
+            warnings(&report, &serf.members(), &unlisted_absent(serf))
+        } else {
+            Vec::new()
+        };
         for warning in &warnings {
             log::warn!(target: "agent", "{warning}");
         }
@@ -86,13 +91,14 @@ fn decode(key: &EncodedKey) -> Result<Zeroizing<Vec<u8>>, KeyError> {
 }
 
 /// Names the members that have missed a change, and those that lose it at a restart.
-fn warnings(report: &KeyReport, members: &[Member]) -> Vec<String> {
+fn warnings(report: &KeyReport, members: &[Member], unlisted: &[Name]) -> Vec<String> {
     // No member has applied the change.
     if report.num_err == report.num_resp {
         return Vec::new();
     }
 
-    let mut absent = Vec::new();
+    let mut absent: Vec<_> =
+        unlisted.iter().map(|name| format!("{} (failed)", logged_name(name.as_bytes()))).collect();
     let mut silent = Vec::new();
     for member in members {
         if report.stores_keys.contains_key(&member.name) || report.messages.contains_key(&member.name) {

@@ -40,6 +40,14 @@ impl Core {
             return Err(NotReady::Stopping);
         }
 
+        let values = self.serf.values().status();
+        let gauges = self.serf.stats().gauges;
+        // A new machine that has found no cluster has nothing to go on with.
+        let has_had_cluster = values.is_confirmed || values.is_possibly_stale || gauges.absent > 0;
+        if gauges.possibly_stale && has_had_cluster && !values.is_apart {
+            return Ok(());
+        }
+
         let phase = self.serf.readiness();
         match phase {
             Readiness::Joining => return Err(NotReady::NotJoined),
@@ -48,7 +56,6 @@ impl Core {
             _ => {}
         }
 
-        let values = self.serf.values().status();
         if values.is_apart {
             Err(NotReady::Apart)
         } else if !values.is_confirmed {

@@ -24,6 +24,8 @@ pub(crate) struct Summary {
     awaits: Option<&'static str>,
     /// Whether the agent reaches none of its peers. Service discovery then keeps the members that it lists as failed.
     cut_off: bool,
+    /// Whether the agent has stopped waiting for most of its cluster, and serves what it has.
+    possibly_stale: bool,
     /// The setting `site` of the agent, or `null`.
     site: Option<String>,
     /// The other sites that the agent cannot reach, sorted.
@@ -72,6 +74,7 @@ impl Core {
             encryption,
             awaits,
             cut_off: gauges.cut_off,
+            possibly_stale: gauges.possibly_stale,
             site: self.catalog.locality().site.clone(),
             lost_sites: self.serf.lost_sites(),
             members_revision: format!("{:x}", hash_members(&self.serf)),

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::Core;
 use super::peers;
 use super::values::error::ValueError;
+use crate::model::confirmation::unlisted_absent;
 use crate::support::text::lossy;
 use crate::support::trees::CollectTree;
 
@@ -147,7 +148,8 @@ impl Core {
     async fn await_peer(&self, has_new_values: bool) -> Result<(), String> {
         let peers = self.verified_agents(Status::Alive);
         if peers.is_empty() {
-            let is_alone = self.verified_agents(Status::Failed).is_empty();
+            let is_alone =
+                self.verified_agents(Status::Failed).is_empty() && unlisted_absent(&self.serf).is_empty();
             return if is_alone { Ok(()) } else { Err("all other verified members have failed".to_owned()) };
         }
 

@@ -129,6 +129,9 @@ faults! {
     Unconfirmed { awaited: String }: "values-unconfirmed",
         "It has not caught up with the shared values, and waits for {awaited}. Its handlers and templates for values wait too.",
         "Start those members, remove lost ones with `serf force-leave NAME`, or take its values with `serf kv accept`.";
+    PossiblyStale { awaited: String }: "values-unconfirmed",
+        "It serves possibly stale values, because it has not heard from {awaited}.",
+        "Start those members. If they are gone for good, run `serf force-leave NAME` for each, or `serf kv accept` once.";
     ValuesLag { seconds: u64 }: "values-behind", "It has failed to fetch newer shared values for {seconds}s.",
         "Allow TCP to the gossip port of the members, and compare `serf kv status` on both sides.";
     ValuesFull { used: usize, max: usize, unit: &'static str }: "values-full",

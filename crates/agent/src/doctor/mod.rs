@@ -134,6 +134,7 @@ pub(crate) async fn examine(
     let mut report = doctor.examine(address).await;
     let stats = serf.stats();
     let mut faults: Vec<Fault> = telemetry.incidents(&stats).into_iter().map(fault_of).collect();
+    faults.retain(|fault| stats.gauges.disputed_names > 0 || !matches!(fault, Fault::NameClaimed { .. }));
     if stats.gauges.cut_off {
         faults.push(Fault::CutOff { members: serf.silent_members().len() });
     }

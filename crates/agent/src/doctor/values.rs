@@ -7,7 +7,7 @@ use serfdom::proto::serf::state::{
 use serfdom::{Name, Serf};
 
 use super::fault::Fault;
-use crate::model::confirmation::Unconfirmed;
+use crate::model::confirmation::{Unconfirmed, describe_awaited};
 
 /// From this share of a quota of live values on, the doctor reports it.
 const FULL_PERCENT: usize = 80;
@@ -55,6 +55,11 @@ pub(super) fn of_store(status: &Status) -> Vec<Fault> {
 
 /// The fault of a node that waits for the values of its cluster.
 pub(super) async fn unconfirmed(serf: &Serf) -> Option<Fault> {
+    let status = serf.values().status();
+    if status.is_possibly_stale && !status.is_apart {
+        return Some(Fault::PossiblyStale { awaited: describe_awaited(&status.awaited) });
+    }
+
     Unconfirmed::of(serf)?;
     let phase = serf.wait_for_readiness(Readiness::HasState).await;
 
@@ -64,7 +69,7 @@ pub(super) async fn unconfirmed(serf: &Serf) -> Option<Fault> {
     if status.is_apart || (has_other_cause && !status.is_readable) {
         return None;
     }
-    Unconfirmed::of(serf).map(|wait| Fault::Unconfirmed { awaited: wait.awaited() })
+    Unconfirmed::of(serf).map(|_| Fault::Unconfirmed { awaited: describe_awaited(&status.awaited) })
 }
 
 fn exceeds(used: usize, max: usize, percent: usize) -> bool {

@@ -39,6 +39,7 @@ pub(crate) struct Catalog {
     order: Arc<Vec<Slot>>,
     /// The phase of the node when the catalog was built.
     readiness: Readiness,
+    is_partial: bool,
     locality: Arc<Locality>,
 }
 
@@ -49,6 +50,7 @@ impl Catalog {
             slots: Slots::default(),
             order: Arc::default(),
             readiness: Readiness::Joining,
+            is_partial: false,
             locality: Arc::default(),
         }
     }
@@ -130,6 +132,22 @@ impl Catalog {
     /// Whether the catalog has all members with all their services.
     pub(crate) fn is_complete(&self) -> bool {
         self.readiness >= Readiness::HasMemberStates
+    }
+
+    /// Whether the agent has stopped waiting for the rest of its cluster. It then answers for what the catalog has, but
+    /// must not deny that anything else exists.
+    pub(crate) fn is_partial(&self) -> bool {
+        self.is_partial
+    }
+
+    /// Whether clients may get the services. An empty partial list would only make them drop what they have.
+    pub(crate) fn serves_services(&self) -> bool {
+        self.is_complete() || (self.is_partial && self.nodes().any(|node| !node.services.is_empty()))
+    }
+
+    /// Whether the agent cannot tell if a service exists.
+    pub(crate) fn may_lack_service(&self, name: &str) -> bool {
+        self.is_partial && !self.nodes().flat_map(Instance::all_of).any(|it| it.service.has_name(name))
     }
 
     /// The slots of [`Self::nodes`].

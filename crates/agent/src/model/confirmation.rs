@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use serfdom::{Serf, StateError};
+use serfdom::{Name, Serf, StateError};
 
 use crate::support::text::{list, logged_name};
 
-/// The key in the section `serf` of `serf info` that exists only while the values are not confirmed.
+/// The key in the section `serf` of `serf info` that exists only while templates must wait for the values.
 pub(crate) const UNCONFIRMED_KEY: &str = "values_unconfirmed";
 
 /// The commands that end the wait.
@@ -21,21 +21,13 @@ pub(crate) struct Unconfirmed {
 }
 
 impl Unconfirmed {
-    /// `None` if the values are confirmed, or the node exchanges none.
+    /// `None` if the values are confirmed or served as possibly stale, or if the node exchanges none.
     pub(crate) fn of(serf: &Serf) -> Option<Self> {
         let status = serf.values().status();
-        if status.is_confirmed || !exchanges_state(serf) {
+        if status.is_confirmed || status.is_possibly_stale || !exchanges_state(serf) {
             return None;
         }
         Some(Self { awaited: status.awaited })
-    }
-
-    /// The silent members and seeds, as words.
-    pub(crate) fn awaited(&self) -> String {
-        if self.awaited.is_empty() {
-            return "a peer with the values".to_owned();
-        }
-        list(self.awaited.iter().map(|name| logged_name(name.as_bytes())))
     }
 }
 
@@ -44,9 +36,24 @@ impl fmt::Display for Unconfirmed {
         write!(
             f,
             "this node has not caught up with its cluster yet, and waits for {}: {WAYS_OUT}",
-            self.awaited()
+            describe_awaited(&self.awaited)
         )
     }
+}
+
+/// The absent members and silent seeds, as words.
+pub(crate) fn describe_awaited(awaited: &[String]) -> String {
+    if awaited.is_empty() {
+        return "a peer with the values".to_owned();
+    }
+    list(awaited.iter().map(|name| logged_name(name.as_bytes())))
+}
+
+/// The absent members that are not among the failed ones of `serf members`, because they were lost before its start.
+pub(crate) fn unlisted_absent(serf: &Serf) -> Vec<Name> {
+    let mut names = serf.absent_members();
+    names.retain(|name| serf.member(name).is_none());
+    names
 }
 
 /// False with an old protocol version, or with tags that leave no room for the mark.

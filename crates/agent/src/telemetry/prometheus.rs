@@ -192,6 +192,10 @@ fn table(p: &mut Page, reading: &Reading, cluster: &ClusterView) {
         .value(u8::from(gauges.awaits_state));
     p.gauge("serf_cut_off", "1 while service discovery keeps members that are silent, otherwise 0.")
         .value(u8::from(gauges.cut_off));
+    p.gauge("serf_possibly_stale", "1 while the agent serves without having caught up with its cluster, otherwise 0.")
+        .value(u8::from(gauges.possibly_stale));
+    p.gauge("serf_absent_members", "Members that have failed, or have not answered since the agent started.")
+        .value(gauges.absent);
     p.gauge("serf_encrypted", "1 if gossip is encrypted, otherwise 0.").value(u8::from(gauges.encrypted));
     p.gauge("serf_queue_length", "Messages queued for gossip.").by("queue", [("event", gauges.event_queue),
         ("intent", gauges.intent_queue), ("member_report", gauges.gossip_queue), ("query", gauges.query_queue)]);

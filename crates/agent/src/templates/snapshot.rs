@@ -104,6 +104,11 @@ impl Snapshot {
         }
     }
 
+    /// Whether the agent has stopped waiting for its cluster, and serves the values that it has.
+    pub(super) fn has_stale_values(&self) -> bool {
+        self.catalog.is_partial() && matches!(self.values, Values::Node(_))
+    }
+
     pub(super) fn local_name(&self) -> &str {
         self.catalog.local_name()
     }

@@ -1,5 +1,7 @@
 //! `serf force-leave`: changes the status of a failed member to left.
 
+use std::io::{IsTerminal, stderr};
+
 use serfdom_client::message::Status;
 
 use super::*;
@@ -34,8 +36,10 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let (agent, prune) = (connect(flags).await?, flags.is_on("prune"));
     // First, because a pruned member is no longer listed. The next request reports errors.
     let members = agent.members().await;
+    // Only a terminal gets the note about an unknown name.
+    let is_absent = stderr().is_terminal() && absent_members(&agent).await.contains(&node.to_string());
     agent.force_leave(node.clone(), prune).await.map_err(failed("Error force leaving"))?;
-    if let Ok(members) = members {
+    if !is_absent && let Ok(members) = members {
         report_futility(node, &members);
     }
     // Text output is empty on success, as in HashiCorp's Serf.

@@ -137,6 +137,12 @@ fn first_of(names: &[String], limit: usize) -> String {
     }
 }
 
+/// The names in the agent's roster, which include members that it does not list. An older agent has none.
+async fn absent_members(agent: &Client) -> Vec<String> {
+    let status = serfdom_client::remote::values::status(agent).await;
+    status.ok().flatten().map(|status| status.absent).unwrap_or_default()
+}
+
 /// A name for a suggested command line. Other members choose their names, so one that a shell would interpret is
 /// replaced by the placeholder.
 fn argument<'a>(name: &'a str, placeholder: &'a str) -> &'a str {

@@ -29,7 +29,7 @@ pub(crate) const COMMAND: Command = Command {
     failure: "The state is unknown: the agent was not reached, or does not respond.",
     other_codes: &[(
         PROBLEM,
-        "A member is failed or unreachable, a check fails, a service has no available instance, the values have a \
+        "A member is absent, failed or unreachable, a check fails, a service has no available instance, the values have a \
          problem, or a probe has found a fault. A drain and a member that has left are no problem.",
     )],
     examples: &[
@@ -134,7 +134,10 @@ async fn in_time<T>(request: impl Future<Output = T>) -> Result<T> {
 
 async fn members_part(agent: &Client, colours: bool) -> Result<Part> {
     let summary = in_time(Summary::request(agent, colours)).await?;
-    let Summary { counts, states, down } = summary.map_err(failed("Error retrieving members"))?;
+    let Summary { counts, states, mut down } = summary.map_err(failed("Error retrieving members"))?;
+    down.extend(in_time(absent_members(agent)).await?);
+    down.sort();
+    down.dedup();
 
     let mut lines = vec![format!("{counts}.")];
     if let Some(first) = down.first() {
@@ -191,6 +194,7 @@ async fn values_part(agent: &Client) -> Result<Part> {
     let agreement = match agree {
         true => "in agreement with the live members",
         false if status.confirmed => "different from other members",
+        false if status.possibly_stale => "possibly stale",
         false => state,
     };
     let mut lines = vec![format!("{}, {agreement}.", counted(status.keys as u64, "key"))];

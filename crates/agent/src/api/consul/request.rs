@@ -9,7 +9,6 @@ use axum::http::{HeaderMap, Method};
 use axum::response::{IntoResponse, Response};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
-use serfdom::proto::serf::Readiness;
 
 use super::answer::Answer;
 use super::datacenter::{self, Datacenter};
@@ -171,7 +170,7 @@ impl Context {
                 "this agent cannot write to datacenter '{shown}'; remove 'dc', or send the request to an agent there"
             ))),
             Operation::Read => {
-                let catalog = self.core().catalog().complete(Readiness::HasMemberStates).await;
+                let catalog = self.core().catalog().with_services().await;
                 let catalog = catalog.map_err(server_error)?;
                 if datacenter::by_name(own, name).exists(&catalog) {
                     return Ok(());

@@ -8,7 +8,6 @@ use axum::extract::Path;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use serfdom::Serf;
-use serfdom::proto::serf::Readiness;
 use tokio::task::spawn_blocking;
 
 use super::answer::Indexed;
@@ -21,6 +20,7 @@ use super::revision::Basis;
 use super::selection::{Options, View, missing_argument};
 use super::{catalog, consistency, coordinate, datacenter, health};
 use crate::core::Core;
+use crate::core::catalog::Incomplete;
 use crate::model::catalog::Catalog;
 use crate::model::node::Node;
 use crate::model::service::Service;
@@ -106,7 +106,7 @@ async fn list_datacenters(cx: Context) -> ApiResult {
         return Ok(cx.json(&[own.name()]));
     }
 
-    let catalog = cx.core().catalog().complete(Readiness::HasMemberStates).await.map_err(server_error)?;
+    let catalog = cx.core().catalog().with_services().await.map_err(server_error)?;
     Ok(cx.json(&datacenter::names(own, &catalog)))
 }
 
@@ -131,6 +131,21 @@ pub(super) enum Route {
 }
 
 impl Route {
+    /// Fails if a partial catalog would deny that a service or a node exists.
+    fn check_known(&self, view: &View<'_>) -> Result<(), Incomplete> {
+        match self {
+            Self::CatalogService(name) | Self::HealthService(name) | Self::HealthChecks(name) => {
+                Incomplete::check_service(view.catalog, Some(name))
+            }
+            Self::CatalogNode(name) | Self::CatalogNodeServices(name) | Self::HealthNode(name)
+                if view.catalog.is_partial() && view.node(name).is_none() =>
+            {
+                Err(Incomplete::Members)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Responds to a request, which may block.
     async fn read(self, cx: &Context) -> ApiResult {
         let query = match self {
@@ -161,7 +176,7 @@ impl Source for Members {
     }
 
     async fn state(core: &Arc<Core>) -> ApiResult<Self::State> {
-        let catalog = core.catalog().complete(Readiness::HasMemberStates).await.map_err(server_error)?;
+        let catalog = core.catalog().with_services().await.map_err(server_error)?;
         Ok((catalog, core.node().clone()))
     }
 
@@ -198,6 +213,7 @@ impl Source for Members {
     fn answer((catalog, serf): &Self::State, query: &Self::Query, basis: Basis) -> ApiResult<Indexed> {
         let (route, options) = &**query;
         let view = View { catalog, serf, options };
+        route.check_known(&view).map_err(server_error)?;
         let empty = || view.answer(&[(); 0]);
 
         let answer = match route {

@@ -14,6 +14,13 @@ use crate::model::node::Node;
 /// Finds a name like [`lookup`], and Consul's names too if the zone has them. The native domain may be `consul`, or lie
 /// below it. Consul's names then come first, and the native names fill the rest.
 pub(super) fn lookup_in_all_domains<'a>(zone: &Zone, labels: &[&'a str]) -> Result<Lookup<'a>, OptRcode> {
+    match lookup_in_catalog(zone, labels) {
+        Err(OptRcode::NXDOMAIN) if zone.catalog.is_partial() => Err(OptRcode::SERVFAIL),
+        found => found,
+    }
+}
+
+fn lookup_in_catalog<'a>(zone: &Zone, labels: &[&'a str]) -> Result<Lookup<'a>, OptRcode> {
     let Some(consul) = &zone.consul else { return lookup(zone, labels) };
     let Some(below) = consul.domain.strip(labels) else { return lookup(zone, labels) };
 
@@ -164,7 +171,7 @@ fn find_query<'a>(zone: &Zone, labels: &[&str], site: Option<&str>) -> Result<Lo
 
 /// NXDOMAIN or a short list would make a proxy drop its servers while its agent restarts.
 fn require_services(zone: &Zone) -> Result<(), OptRcode> {
-    if zone.catalog.is_complete() { Ok(()) } else { Err(OptRcode::SERVFAIL) }
+    if zone.catalog.serves_services() { Ok(()) } else { Err(OptRcode::SERVFAIL) }
 }
 
 fn all_instances(zone: &Zone, name: &str) -> Vec<HostId> {

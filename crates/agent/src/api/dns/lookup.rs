@@ -63,7 +63,7 @@ pub(super) fn lookup<'a>(zone: &Zone, labels: &[&'a str]) -> Result<Lookup<'a>, 
 
     // NXDOMAIN or a short list would make a proxy drop its servers while its agent restarts.
     let is_service = below.last() == Some(&ADDRESS_LABEL) || split_at_service(below).is_some();
-    if is_service && !zone.catalog.is_complete() {
+    if is_service && !zone.catalog.serves_services() {
         return Err(OptRcode::SERVFAIL);
     }
 
@@ -126,7 +126,7 @@ fn find<'a>(zone: &Zone, labels: &[&str]) -> Option<Lookup<'a>> {
     match labels {
         ["node"] => Some(Lookup::Parent),
         [name @ .., "node"] => find_node(zone, name, Naming::Native),
-        _ if zone.catalog.awaits_join() => None,
+        _ if zone.catalog.awaits_join() && !zone.catalog.is_partial() => None,
         [ADDRESS_LABEL] if !indexes.by_address.is_empty() => Some(Lookup::Parent),
         [label, ADDRESS_LABEL] if !indexes.by_address.get(*label).is_empty() => {
             Lookup::of(indexes.by_address.get(*label).to_vec(), Order::Random, Naming::Native)

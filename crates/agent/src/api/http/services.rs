@@ -10,7 +10,6 @@ use axum_extra::extract::Query;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use serde::Deserialize;
-use serfdom::proto::serf::Readiness;
 use serfdom_client::remote::services::{ChangeDocument, InstanceDocument, Selection, ServiceDocument};
 use tokio::task::{coop::consume_budget, spawn_blocking};
 use tokio::time::timeout;
@@ -22,7 +21,7 @@ use super::error::{ApiResult, bad_request, try_later};
 use super::events::{event_stream, probed, server_sent};
 use super::parameters::{not_empty, switch};
 use crate::api::connection_limit::Resource;
-use crate::core::catalog::LiveCatalog;
+use crate::core::catalog::{Incomplete, LiveCatalog};
 use crate::model::catalog::Catalog;
 use crate::model::changes::{ChangeTracker, Changes};
 use crate::model::selection::{Errors, require_known, selected_instances, selected_services};
@@ -49,7 +48,7 @@ pub(super) struct ServiceFilter {
     responses((status = 200, description = "The services, sorted by name.", body = [ServiceDocument])))]
 pub(super) async fn list_services(cx: Context, Query(filter): Query<ServiceFilter>) -> ApiResult {
     let selection = selection(None, filter.tag, filter.local)?;
-    let catalog = catalog_with_services(&cx).await?;
+    let catalog = catalog_with_services(&cx, selection.name.as_deref()).await?;
     cx.expensive_on_thread(move || Json(selected_services(&selection, &catalog))).await
 }
 
@@ -80,7 +79,7 @@ pub(super) async fn list_instances(
     Query(InstanceFilter { tag, available, local }): Query<InstanceFilter>,
 ) -> ApiResult {
     let selection = selection(Some(name), tag, local)?;
-    let catalog = catalog_with_services(&cx).await?;
+    let catalog = catalog_with_services(&cx, selection.name.as_deref()).await?;
     let errors = errors_for(&cx);
 
     let document = move || -> ApiResult<_> {
@@ -122,11 +121,12 @@ pub(super) async fn stream_service_changes(cx: Context, Query(filter): Query<Cha
     let catalog = live.current().await;
     let active = cx.slot.hold(Resource::EventStream).map_err(try_later)?;
 
+    let service = selection.name.clone();
     let tracker = ChangeTracker::new(selection, errors_for(&cx));
-    let follower = Follower { live, next_change, tracker, is_synced: false };
+    let follower = Follower { live, next_change, tracker, service, is_synced: false };
 
     // The status is 200 also while the agent starts or stops: an `EventSource` does not reconnect after another one.
-    let first = if catalog.is_complete() {
+    let first = if follower.can_follow(&catalog) {
         follower.advance(catalog).await
     } else {
         Some((Box::new(iter::empty::<ChangeDocument>()) as Changes, follower))
@@ -141,11 +141,17 @@ struct Follower {
     /// Completes at the first change that the tracker may not have.
     next_change: BoxFuture<'static, Result<(), serfdom::Error>>,
     tracker: ChangeTracker,
+    /// `None` for all services.
+    service: Option<String>,
     /// Whether the stream has had a complete catalog.
     is_synced: bool,
 }
 
 impl Follower {
+    fn can_follow(&self, catalog: &Catalog) -> bool {
+        catalog.serves_services() && Incomplete::check_service(catalog, self.service.as_deref()).is_ok()
+    }
+
     /// Waits for the next complete catalog. `None` when the node has shut down.
     async fn next(mut self) -> Option<(Changes, Self)> {
         loop {
@@ -157,7 +163,7 @@ impl Follower {
             self.next_change = self.live.next_change().boxed();
 
             let catalog = self.live.current().await;
-            if catalog.is_complete() && !(self.is_synced && self.tracker.is_at(&catalog)) {
+            if self.can_follow(&catalog) && !(self.is_synced && self.tracker.is_at(&catalog)) {
                 return self.advance(catalog).await;
             }
         }
@@ -195,8 +201,10 @@ pub(super) fn selection(name: Option<String>, tags: Vec<String>, local: bool) ->
     Ok(selection)
 }
 
-pub(super) async fn catalog_with_services(client: &Client) -> ApiResult<Arc<Catalog>> {
-    client.core().catalog().complete(Readiness::HasMemberStates).await.map_err(try_later)
+pub(super) async fn catalog_with_services(client: &Client, name: Option<&str>) -> ApiResult<Arc<Catalog>> {
+    let catalog = client.core().catalog().with_services().await.map_err(try_later)?;
+    Incomplete::check_service(&catalog, name).map_err(try_later)?;
+    Ok(catalog)
 }
 
 /// Every host can read from a listener that has neither a token nor a loopback address.

@@ -59,11 +59,14 @@ impl Follower {
         self.latest = self.editor.catalog();
     }
 
-    /// Applies some changes. Returns the catalog if no more are waiting. `readiness` must be read before the call.
-    pub(super) fn step(&mut self, readiness: Readiness) -> Option<Arc<Catalog>> {
+    /// Applies some changes. Returns the catalog if no more are waiting. The arguments must be read before the call.
+    pub(super) fn step(&mut self, readiness: Readiness, is_partial: bool) -> Option<Arc<Catalog>> {
         let updates = self.updates.take(STEP);
         let is_last = updates.len() < STEP;
-        if updates.is_empty() && readiness == self.latest.readiness() {
+        if updates.is_empty()
+            && readiness == self.latest.readiness()
+            && is_partial == self.latest.is_partial()
+        {
             return Some(self.latest.clone());
         }
 
@@ -71,6 +74,7 @@ impl Follower {
             self.apply(update);
         }
         self.editor.set_readiness(readiness);
+        self.editor.set_partial(is_partial);
 
         let catalog = self.editor.catalog();
         self.examine_changes(&catalog);

@@ -17,6 +17,7 @@ use super::exclusion_file::{Exclusion, ExclusionFile, ReadError};
 use super::faults::NAMED_MAX;
 use crate::config::Config;
 use crate::history::History;
+use crate::model::confirmation::unlisted_absent;
 use crate::support::files::FileError;
 use crate::support::text::{list, logged_name};
 
@@ -42,7 +43,7 @@ pub(crate) struct Readiness {
     pub(super) listed: BTreeSet<String>,
     /// The number of live members that are not excluded.
     pub(super) alive: usize,
-    /// The first failed members that are not excluded. An agent does not list those that failed before its start.
+    /// The first absent members that are not excluded.
     pub(super) failed: Vec<String>,
 }
 
@@ -159,13 +160,16 @@ impl Participant {
             failed: Vec::new(),
         };
 
-        for member in serf.members().iter() {
-            if let Some(name) = str::from_utf8(member.name.as_bytes()).ok().and_then(|it| excluded.get(it)) {
+        let members = serf.members();
+        let absent = unlisted_absent(serf);
+        let listed = members.iter().map(|member| (&member.name, member.status));
+        for (name, status) in listed.chain(absent.iter().map(|name| (name, Status::Failed))) {
+            if let Some(name) = str::from_utf8(name.as_bytes()).ok().and_then(|it| excluded.get(it)) {
                 readiness.listed.insert(name.clone());
-            } else if member.status == Status::Alive {
+            } else if status == Status::Alive {
                 readiness.alive += 1;
-            } else if member.status == Status::Failed && readiness.failed.len() < NAMED_MAX {
-                readiness.failed.push(logged_name(member.name.as_bytes()));
+            } else if status == Status::Failed && readiness.failed.len() < NAMED_MAX {
+                readiness.failed.push(logged_name(name.as_bytes()));
             }
         }
         readiness

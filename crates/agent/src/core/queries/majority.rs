@@ -9,6 +9,7 @@ use serfdom::{Query, QueryReply, Serf, Status};
 
 use crate::core::queries::PING;
 use crate::model::catalog::{AWAITS_JOIN, Catalog};
+use crate::model::confirmation::unlisted_absent;
 
 /// Why a handler or a job does not run.
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +24,7 @@ pub(crate) enum NoMajority {
     Node(#[from] serfdom::Error),
 }
 
-/// Confirms that more than half of the alive and failed members answer a ping, and at least `min`.
+/// Confirms that more than half of the alive and absent members answer a ping, and at least `min`.
 pub(crate) async fn confirm_majority(
     serf: Serf,
     catalog: Arc<Catalog>,
@@ -35,7 +36,7 @@ pub(crate) async fn confirm_majority(
 
     let alive: Vec<&String> = catalog.nodes().filter(|node| node.is_alive()).map(|node| &node.name).collect();
     let failed = catalog.nodes().filter(|node| node.status == Status::Failed).count();
-    let needed = min.max((alive.len() + failed) / 2 + 1);
+    let needed = min.max((alive.len() + failed + unlisted_absent(&serf).len()) / 2 + 1);
     if alive.len() < needed {
         return Err(NoMajority::TooFewAlive { found: alive.len(), needed });
     }

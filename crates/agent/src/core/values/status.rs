@@ -15,6 +15,8 @@ pub(super) fn status_of(serf: &Serf) -> Status {
 
     status.confirmed = node.is_confirmed;
     status.readable = node.is_readable;
+    status.possibly_stale = node.is_possibly_stale;
+    status.absent = serf.absent_members().iter().map(|name| lossy(name.as_bytes())).collect();
     status.awaited = node.awaited;
     status.lag_seconds = node.lag.map(|lag| lag.as_secs());
 

@@ -51,6 +51,12 @@ impl Editor {
         }
     }
 
+    pub(crate) fn set_partial(&mut self, is_partial: bool) {
+        if self.catalog.is_partial != is_partial {
+            Arc::make_mut(&mut self.catalog).is_partial = is_partial;
+        }
+    }
+
     pub(crate) fn set_locality(&mut self, locality: Arc<Locality>) {
         if self.catalog.locality != locality {
             Arc::make_mut(&mut self.catalog).locality = locality;

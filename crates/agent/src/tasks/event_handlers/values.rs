@@ -210,9 +210,9 @@ impl Follower {
         self.caught_up().await
     }
 
-    /// Waits until the values are confirmed, and logs why that takes long.
+    /// Waits until the values are confirmed or possibly stale, and logs why that takes long.
     async fn caught_up(&self) -> Result<(), Error> {
-        let mut caught_up = pin!(self.serf.caught_up());
+        let mut caught_up = pin!(self.serf.wait_for_values());
         let mut pause = FIRST_WARNING_AFTER;
         loop {
             if let Ok(result) = timeout(pause, &mut caught_up).await {

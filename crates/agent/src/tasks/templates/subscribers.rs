@@ -87,7 +87,7 @@ impl Subscribers {
             let next_change = catalog.next_change();
             if is_first {
                 // A watch also returns the values of an old data directory. It has the same errors.
-                let _ = serf.caught_up().await;
+                let _ = serf.wait_for_values().await;
             }
             let Ok(changes) = values.changed().await else {
                 let _ = tokio::join!(next_change, sleep(CHANGE_INTERVAL));

@@ -107,7 +107,17 @@ fn facts(status: &Status) -> Vec<String> {
 pub(in crate::commands) fn problems(status: &Status) -> Vec<String> {
     let mut problems = Vec::new();
 
-    if !status.confirmed {
+    if status.possibly_stale {
+        let awaited = match status.awaited.is_empty() {
+            true => "most of its cluster".to_owned(),
+            false => status.awaited.join(", "),
+        };
+        problems.push(format!(
+            "the values are possibly stale, because the agent has not heard from {awaited}. This ends when most \
+             members are back, or after reconnect_timeout. If they are gone for good, run `serf force-leave NAME` for \
+             each, or `serf kv accept` once"
+        ));
+    } else if !status.confirmed {
         let effect = if status.readable { "may be outdated" } else { "fail" };
         problems.push(format!(
             "reads {effect} until the agent has caught up: {}",

@@ -19,6 +19,10 @@ pub struct Status {
     pub confirmed: bool,
     /// Whether reads succeed: the values are confirmed, or from a complete data directory.
     pub readable: bool,
+    /// Whether the agent has stopped waiting for its cluster, and serves values that are not confirmed.
+    pub possibly_stale: bool,
+    /// The members that have failed, or have not answered since the agent started. It may not list them as members.
+    pub absent: Vec<String>,
     /// Until the values are confirmed: the names of silent members and the addresses of silent seeds, at most 16.
     pub awaited: Vec<String>,
     /// For how long the agent has differed from its peers, and could not repair that. `None` below 5 s.

@@ -100,7 +100,7 @@ function failingTemplate({ file, step }) {
 }
 
 export function warnings() {
-  const { encryption, awaits, cut_off, lost_sites = [], failing_templates = [] } = store.summary ?? {};
+  const { encryption, awaits, cut_off, possibly_stale, lost_sites = [], failing_templates = [] } = store.summary ?? {};
   return h("div.warnings", { role: "status" }, [
     IS_EXPOSED && banner("exposed", "failed", "This agent accepts writes from the proxy without a token.", [
       "Let the proxy send ",
@@ -113,6 +113,11 @@ export function warnings() {
       "Members and services may be missing. If this lasts, run ",
       code("serf doctor"),
       " on its machine.",
+    ]),
+    possibly_stale && banner("stale", "unreachable", "This agent serves possibly stale data.", [
+      "Most of its cluster has not answered since it started. ",
+      code("serf status"),
+      " names the absent members.",
     ]),
     cut_off && banner("cut-off", "failed", "This agent is cut off.", [
       "It reaches no peer, so the members that it lists as failed are probably running. Open the page of another agent.",

@@ -1,6 +1,5 @@
 //! The calls that list the services of the cluster, and those that change the services of this node.
 
-use serfdom::proto::serf::Readiness;
 use serfdom_client::remote::services::{Applied, Selection, ServiceSettings};
 use serfdom_client::remote::wire::{Drain, Report};
 use tokio::sync::Mutex;
@@ -9,6 +8,7 @@ use tokio::task::spawn_blocking;
 use super::error::{CallFailure, Outcome};
 use crate::api::call::encode;
 use crate::core::Core;
+use crate::core::catalog::Incomplete;
 use crate::core::local::handle::LocalNode;
 use crate::model::catalog::Catalog;
 use crate::model::document::instance_document;
@@ -18,15 +18,19 @@ use crate::model::selection::{
 use crate::templates::list_announcements;
 
 pub(super) async fn list(core: &Core, selection: Selection) -> Outcome {
-    read(core, move |catalog| Ok(encode(&selected_services(&selection, catalog)))).await
+    read(core, selection.name.clone(), move |catalog| Ok(encode(&selected_services(&selection, catalog))))
+        .await
 }
 
 pub(super) async fn instances(core: &Core, selection: Selection) -> Outcome {
-    read(core, move |catalog| Ok(encode(&selected_instances(&selection, catalog, Errors::Included)))).await
+    read(core, selection.name.clone(), move |catalog| {
+        Ok(encode(&selected_instances(&selection, catalog, Errors::Included)))
+    })
+    .await
 }
 
 pub(super) async fn find(core: &Core, selection: Selection) -> Outcome {
-    read(core, move |catalog| {
+    read(core, selection.name.clone(), move |catalog| {
         require_known(&selection, catalog)?;
         Ok(encode(&selected_instances(&selection, catalog, Errors::Included)))
     })
@@ -34,11 +38,11 @@ pub(super) async fn find(core: &Core, selection: Selection) -> Outcome {
 }
 
 pub(super) async fn groups(core: &Core, selection: Selection) -> Outcome {
-    read(core, move |catalog| Ok(encode(&selected_groups(&selection, catalog)))).await
+    read(core, selection.name.clone(), move |catalog| Ok(encode(&selected_groups(&selection, catalog)))).await
 }
 
 pub(super) async fn announced_instances(core: &Core) -> Outcome {
-    read(core, |catalog| {
+    read(core, None, |catalog| {
         let names = AnnouncedNames::of(catalog);
         let instances = catalog.instances(|_, service| names.includes(service));
         Ok(encode(&Vec::from_iter(instances.iter().map(instance_document))))
@@ -46,13 +50,17 @@ pub(super) async fn announced_instances(core: &Core) -> Outcome {
     .await
 }
 
-/// Builds a document from the complete catalog. That takes long in a large cluster, so another thread does it.
-async fn read(core: &Core, build: impl FnOnce(&Catalog) -> Outcome + Send + 'static) -> Outcome {
+/// Builds a document about one service or all. That takes long in a large cluster, so another thread does it.
+async fn read(
+    core: &Core,
+    service: Option<String>,
+    build: impl FnOnce(&Catalog) -> Outcome + Send + 'static,
+) -> Outcome {
     /// One document at a time limits the threads and the memory.
     static BUILDING: Mutex<()> = Mutex::const_new(());
 
-    let catalog =
-        core.catalog().complete(Readiness::HasMemberStates).await.map_err(CallFailure::IncompleteServices)?;
+    let catalog = core.catalog().with_services().await.map_err(CallFailure::IncompleteServices)?;
+    Incomplete::check_service(&catalog, service.as_deref()).map_err(CallFailure::IncompleteServices)?;
 
     let _building = BUILDING.lock().await;
     spawn_blocking(move || build(&catalog)).await?
