@@ -204,6 +204,20 @@ fn one_of_two_broken(script: &str) -> [InProcess; 2] {
 }
 
 #[test]
+fn query_that_a_drained_member_holds_up_warns_once() {
+    let [a, b] = ["a", "b"].map(|name| deploying(name, "", web("100ms")));
+    serve_web(&[&a, &b]);
+    b.drain();
+    until("b is drained", || run(&a, "services", "list").1.contains("1 of 2").then_some(()));
+
+    let (is_ok, text) = run(&a, "query", "-at-a-time=1 -health-timeout=1s deploy");
+    assert!(!is_ok && !has_run(&a), "{text}");
+    assert_eq!(text.matches("If its handler stops no service, add -allow-outage").count(), 1, "{text}");
+
+    assert!(run(&a, "query", "-at-a-time=1 -allow-outage deploy").0 && has_run(&a));
+}
+
+#[test]
 fn rollout_stops_before_the_last_healthy_server() {
     let [a, b] = one_of_two_broken("");
     let error = "Error: a is the last healthy member of the service 'web'; out of service: b (failing). \

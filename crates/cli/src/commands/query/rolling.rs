@@ -148,7 +148,21 @@ impl Rollout<'_> {
     /// Waits until a batch is possible, and runs it.
     async fn step(&mut self) -> Result<(), Stop> {
         let Self { planner, recovery, remaining, .. } = self;
-        let look = async |time_left: Duration| planner.plan(remaining.as_slice(), time_left).await;
+        // A script sees no progress, so a query that cannot even begin would seem to hang.
+        let mut warns = remaining.len() == planner.selected.len();
+        let look = async |time_left: Duration| {
+            let plan = planner.plan(remaining.as_slice(), time_left).await;
+            if let Err(Obstacle::Outage(outage)) = &plan
+                && warns
+                && !time_left.is_zero()
+            {
+                warns = false;
+                info::warn(&format!(
+                    "the query waits, because {outage}. If its handler stops no service, add -allow-outage"
+                ));
+            }
+            plan
+        };
         let plan = retry(recovery.limit, "the next batch", look).await.map_err(Stop::NoBatch)?;
 
         let Plan { agent, listing, batch: Batch { nodes, skipped, warnings } } = plan;
