@@ -49,7 +49,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         _ => return Err(Failure::Usage("Name one member, or set -cluster.".into())),
     };
 
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
     let items =
         if is_cluster { of_cluster(&agent).await? } else { of_member(&agent, node.as_deref()).await? };
 

@@ -48,7 +48,7 @@ fn run(flags: &Flags, out: &mut Output) -> Result {
 /// Empty if the agent is not reached. Names that a shell could misread are left out.
 fn member_names() -> Vec<String> {
     let flags = Command::PLAIN.no_flags();
-    let members = block_on(async { connect(&flags).await?.members().await.map_err(failed("Error")) });
+    let members = block_on(async { connect_to_read(&flags).await?.members().await.map_err(failed("Error")) });
     let names = members.iter().flatten().filter_map(|member| str::from_utf8(member.name.as_bytes()).ok());
     names.filter(|name| !name.contains(char::is_control)).map(String::from).collect()
 }

@@ -1,12 +1,14 @@
 //! The connection to the agent.
+//!
+//! If the user may have meant either of two agents, only the functions that end in `_to_read` return a connection.
 
 #[cfg(target_os = "linux")]
 mod default_port;
 
 use std::io::ErrorKind;
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Once, OnceLock};
 
 use serfdom::text::variable;
 use serfdom_agent::command_line::export_rpc_addr;
@@ -28,6 +30,7 @@ const PARENT_VARIABLE: &str = "SERFDOM_RPC_ADDR";
 
 /// The address of the first connection. Later ones use no other, so a command never changes its agent.
 static FOUND_ADDRESS: OnceLock<String> = OnceLock::new();
+/// Whether the command has passed over a listener on the default port, which the user may have meant.
 static IS_AMBIGUOUS: AtomicBool = AtomicBool::new(false);
 
 /// Runs the asynchronous part of a command.
@@ -39,9 +42,18 @@ pub(super) fn block_on<T>(task: impl Future<Output = Result<T>>) -> Result<T> {
     result
 }
 
-/// Opens the first connection to the agent. A note has the remedy for an address without an agent.
+/// Opens the first connection to the agent.
 pub(super) async fn connect(flags: &Flags) -> Result<Client> {
-    let connection = dial(flags).await?;
+    with_remedy(dial(flags).await?, flags)
+}
+
+/// Like [`connect`], for a command that changes nothing. It chooses between two agents, with a warning.
+pub(super) async fn connect_to_read(flags: &Flags) -> Result<Client> {
+    with_remedy(dial_to_read(flags).await?, flags)
+}
+
+/// Prints a note with the remedy for an address without an agent.
+fn with_remedy(connection: Result<Client, Error>, flags: &Flags) -> Result<Client> {
     if let Err(Error::Dial(DialError::Connect { .. })) = &connection {
         let remedy =
             "`serf agent` starts an agent. For an agent at another address, set -rpc-addr or SERF_RPC_ADDR.";
@@ -65,13 +77,36 @@ pub(super) fn agent_address(flags: &Flags) -> String {
     FOUND_ADDRESS.get().cloned().unwrap_or_else(|| flags.text("rpc-addr"))
 }
 
-/// Whether the command has passed over a listener on the default port, which the operator may have meant.
-pub(super) fn is_ambiguous() -> bool {
-    IS_AMBIGUOUS.load(Relaxed)
+/// The outer error is about the token or the choice of the agent, the inner one about the connection.
+pub(super) async fn dial(flags: &Flags) -> Result<Result<Client, Error>> {
+    let connection = find_agent(flags).await?;
+    if IS_AMBIGUOUS.load(Relaxed) {
+        let (socket, port) = (agent_address(flags), flags.text("rpc-addr"));
+        return Err(format!(
+            "Error: two agents may run on this machine; name one with -rpc-addr or SERF_RPC_ADDR: {socket}, or \
+             {port}, which belongs to another user"
+        )
+        .into());
+    }
+    Ok(connection)
 }
 
-/// The outer error is about the token, the inner one about the connection.
-pub(super) async fn dial(flags: &Flags) -> Result<Result<Client, Error>> {
+/// Like [`dial`], for a command that changes nothing.
+pub(super) async fn dial_to_read(flags: &Flags) -> Result<Result<Client, Error>> {
+    static WARNING: Once = Once::new();
+
+    let connection = find_agent(flags).await?;
+    if IS_AMBIGUOUS.load(Relaxed) {
+        let (socket, port) = (agent_address(flags), flags.text("rpc-addr"));
+        let text = format!(
+            "Warning: using {socket}, because {port} belongs to another user; -rpc-addr selects an agent."
+        );
+        WARNING.call_once(|| error_line(&text));
+    }
+    Ok(connection)
+}
+
+async fn find_agent(flags: &Flags) -> Result<Result<Client, Error>> {
     // Read once, because the file of the token may be a pipe.
     static TOKEN: OnceCell<Secret> = OnceCell::const_new();
     let token = TOKEN.get_or_try_init(async || token(flags)).await?;
@@ -97,12 +132,7 @@ async fn search(default: String, token: &Secret) -> (String, Result<Client, Erro
             Err(Error::Dial(DialError::Unix { source, .. }))
                 if source.kind() == ErrorKind::PermissionDenied => {}
             connection => {
-                if port == default_port::Port::Foreign {
-                    IS_AMBIGUOUS.store(true, Relaxed);
-                    error_line(&format!(
-                        "Warning: using {fallback}, because {default} belongs to another user; -rpc-addr selects an agent."
-                    ));
-                }
+                IS_AMBIGUOUS.fetch_or(port == default_port::Port::Foreign, Relaxed);
                 return (fallback, connection);
             }
         }

@@ -110,7 +110,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 }
 
 async fn request_health(flags: &Flags, address: &str) -> Result<Health> {
-    let agent = timeout(CONNECT_TIMEOUT, reconnect(flags))
+    let agent = timeout(CONNECT_TIMEOUT, connect_to_read(flags))
         .await
         .map_err(failed("Error connecting to Serf agent"))??;
     services::request("Error retrieving the checks", Health::request(&agent, address)).await
@@ -142,7 +142,7 @@ pub(super) async fn examine_with_agent(flags: &Flags, address: &str) -> Result<D
         let findings = vec![Finding { code, node: "".into(), address, problem, remedy }];
         Ok(DoctorResponse { findings, ..DoctorResponse::default() })
     };
-    let Ok(connected) = timeout(CONNECT_TIMEOUT, connect::dial(flags)).await else {
+    let Ok(connected) = timeout(CONNECT_TIMEOUT, connect::dial_to_read(flags)).await else {
         let remedy = "Check the load of its machine, and that -rpc-addr is its address for commands.";
         return fault("overloaded", "The agent does not answer commands.", remedy);
     };

@@ -61,7 +61,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
     let node = flags.arguments.first();
 
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
     let Ok(response) = timeout(TIMEOUT, agent.history(node.cloned())).await else {
         return Err(format!("Error retrieving the history: no response within {TIMEOUT:?}").into());
     };

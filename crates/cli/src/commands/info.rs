@@ -24,7 +24,7 @@ pub(crate) const COMMAND: Command = Command {
 };
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
-    let stats = connect(flags).await?.stats().await.map_err(failed("Error querying agent"))?;
+    let stats = connect_to_read(flags).await?.stats().await.map_err(failed("Error querying agent"))?;
     out.report(trimmed(&text(&stats, out)), &document(&stats));
     Ok(())
 }

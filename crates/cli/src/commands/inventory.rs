@@ -34,7 +34,7 @@ pub(crate) const COMMAND: Command = Command {
 type Instances = BTreeMap<String, Vec<InstanceDocument>>;
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
     let (mut catalog, outages) = request_catalog(&agent, String::new()).await?;
     require_complete(&catalog)?;
     let instances = request_instances(&agent).await?;

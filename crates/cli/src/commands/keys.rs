@@ -89,7 +89,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     if wanted.next().is_some() {
         return Err("Only one of -install, -use, -remove, or -list allowed".into());
     }
-    let agent = connect(flags).await?;
+    let agent = if action == "list" { connect_to_read(flags).await? } else { connect(flags).await? };
     out.line_unless_json(format!("==> {start}"));
     let result = match action {
         "install" => agent.install_key(flags.text(action)).await,

@@ -8,11 +8,11 @@ pub(super) mod status;
 mod transfer;
 mod write;
 
-use serfdom_client::Error;
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::values::check_key;
+use serfdom_client::{Client, Error};
 
-use super::{Command, FORMAT, Failure, Result, block_on, nearest, quote};
+use super::{Command, FORMAT, Failure, Result, block_on, connect, connect_to_read, nearest, quote};
 use crate::flags::{Flag, Flags};
 use crate::output::{Output, escape_control};
 
@@ -272,6 +272,11 @@ fn selected_prefix(flags: &Flags) -> Result<Option<&str>> {
         }
         (false, Some(prefix)) => Ok(Some(prefix)),
     }
+}
+
+/// A dry run only reads. The verbs that have none reject the flag.
+async fn connect_for_change(flags: &Flags) -> Result<Client> {
+    if flags.is_on("dry-run") { connect_to_read(flags).await } else { connect(flags).await }
 }
 
 fn copies(flags: &Flags) -> Result<usize> {

@@ -20,11 +20,16 @@ pub(crate) const COMMAND: Command = Command {
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let agent = connect(flags).await?;
-    if connect::is_ambiguous() {
-        return Err("Error: two agents may run on this machine; name one with -rpc-addr".to_owned().into());
-    }
     if let Some(name) = flags.arguments.first().filter(|_| out.is_terminal) {
         require_own_name(&agent, name).await?;
+    }
+
+    // A cleanup script may mean an agent on the default port that has already exited.
+    let (found, default) = (connect::agent_address(flags), flags.text("rpc-addr"));
+    if found != default {
+        info::warn(&format!(
+            "stopping the agent at {found}, because none listens at {default}; -rpc-addr selects an agent"
+        ));
     }
 
     agent.leave().await.map_err(failed("Error leaving"))?;

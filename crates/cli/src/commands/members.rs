@@ -77,7 +77,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let status_note = filter::status_note(&filter.status.to_string(), shows_problems(out));
     status_note.iter().for_each(|text| note(text));
 
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
     if flags.is_on("watch") {
         return interruptible(watch(&agent, &filter, flags, out), Failure::Exit(0)).await;
     }

@@ -51,7 +51,7 @@ use serfdom_client::message::{EventRecord, Member, MembersFilteredRequest, Query
 use serfdom_client::{Client, Error, QueryReply, TIMEOUT, Text, os_error};
 use tokio::time::{sleep, timeout};
 
-use self::connect::{block_on, connect, interruptible, node_name, reconnect};
+use self::connect::{block_on, connect, connect_to_read, interruptible, node_name, reconnect};
 use self::input::{PAYLOAD_FILE, name_and_payload, parse_tags, read_secret};
 use crate::command::{Command, Failure, Result};
 use crate::flags::{Flag, Flags};

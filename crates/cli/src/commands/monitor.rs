@@ -42,7 +42,7 @@ pub(crate) const COMMAND: Command = Command {
 };
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
     interruptible(follow(&agent, flags, out), Failure::Exit(0)).await
 }
 

@@ -40,7 +40,7 @@ Troubleshooting tips:
 * Verify networking equipment is functional";
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
     interruptible(test(&agent, flags.is_on("verbose"), out), "Test interrupted".into()).await
 }
 

@@ -65,7 +65,7 @@ const POLL_FACTOR: u32 = 20;
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let prints = flags.is_on("dry") || flags.text("to").is_empty();
-    let started = start(flags).await;
+    let started = start(flags, prints).await;
     if let Err(Failure::Message(error)) = &started
         && !prints
         && !flags.is_on("once")
@@ -87,9 +87,10 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
 }
 
-async fn start(flags: &Flags) -> Result<(Template, RemoteAgent)> {
+async fn start(flags: &Flags, prints: bool) -> Result<(Template, RemoteAgent)> {
     let template = load(flags)?;
-    let connection = Connection::new(connect(flags).await?);
+    let client = if prints { connect_to_read(flags).await? } else { connect(flags).await? };
+    let connection = Connection::new(client);
     let data = connection.request_data(&template).await?;
 
     let latest = Latest { connection, data: Arc::new(data), reachability_changes: 0 };

@@ -45,7 +45,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
             format!("{message}\n\n{USAGE}").into()
         });
     };
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
     let other = if let Some(name) = flags.arguments.get(1) { name } else { &node_name(&agent).await? };
     let quoted = |name: &Text| quote(name.as_bytes());
     let coordinate = async |node: &Text| -> Result<_> {

@@ -111,7 +111,7 @@ impl Report<'_> {
 }
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
     let node = in_time(node_name(&agent)).await??.to_string();
     let colours = out.colours;
 

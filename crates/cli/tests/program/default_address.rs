@@ -82,6 +82,48 @@ fn port_of_another_user_counts_only_without_the_socket_or_for_its_owner() {
 }
 
 #[test]
+fn only_commands_that_change_nothing_choose_between_two_agents() {
+    let script = r#"
+        start service unix:/run/serf/rpc.sock
+        $SERF kv put key kept >/dev/null 2>&1
+        $SERF kv export >values.json
+        echo text >template
+        AS_USER='setpriv --reuid=1 --inh-caps=+dac_override --ambient-caps=+dac_override'
+        start elsewhere 127.0.0.2:7373
+        $SERF tags -set a=b
+        start other 127.0.0.1:7373
+
+        for command in 'kv put key new' 'kv import values.json' 'kv revert key' 'kv delete -all' 'kv accept' \
+            'drain on' 'tags -set a=c' 'event e' 'query q' 'join 127.0.0.1:1' 'force-leave x' 'keys -rotate' \
+            'keys -use=k' 'services register -name=web -port=80' 'services deregister web' 'once job -- true' \
+            'render -once -to=file template' 'trust init service' restart leave
+        do
+            ! $SERF $command >out 2>&1 && grep -q 'two agents' out || echo "not refused: $command"
+        done
+        for command in members info checks history inventory status 'doctor -health' 'services list' 'kv list' \
+            'kv status' 'kv export' 'kv history key' 'kv delete -all -dry-run' 'keys -list' 'render template'
+        do
+            $SERF $command >out 2>&1
+            grep -q 'Warning: using unix' out && ! grep -q 'two agents' out || echo "refused: $command"
+        done
+        $SERF kv get key 2>/dev/null"#;
+    let Some(output) = isolated(script) else { return };
+
+    assert_eq!(output.trim_end(), "Successfully updated agent tags\nkept");
+}
+
+#[test]
+fn leave_names_the_agent_that_it_stops_in_place_of_the_default() {
+    let script = "
+        start service unix:/run/serf/rpc.sock
+        $SERF leave";
+    let Some(output) = isolated(script) else { return };
+
+    assert!(output.starts_with("Warning: stopping the agent at unix:/run/serf/rpc.sock"), "{output}");
+    assert!(output.ends_with("Graceful leave complete\n"), "{output}");
+}
+
+#[test]
 fn error_names_the_flag_or_the_missing_permission() {
     let script = "
         $SERF members

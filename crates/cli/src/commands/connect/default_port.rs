@@ -44,9 +44,15 @@ fn owners_in(table: &str) -> io::Result<Vec<u32>> {
 
         // The listeners precede the connections, of which a server has many.
         let [_, local, _, LISTENING, _, _, _, user, ..] = columns[..] else { break };
-        if local.ends_with(PORT) {
+        if local.strip_suffix(PORT).is_some_and(receives_localhost) {
             owners.push(user.parse().unwrap_or(u32::MAX));
         }
     }
     Ok(owners)
+}
+
+/// Whether a listener on this address may get the connections to 127.0.0.1. Its last word decides, also for IPv6.
+fn receives_localhost(address: &str) -> bool {
+    let word = |octets| format!("{:08X}", u32::from_ne_bytes(octets));
+    address.ends_with(&word([0, 0, 0, 0])) || address.ends_with(&word([127, 0, 0, 1]))
 }

@@ -9,15 +9,15 @@ use serfdom_client::remote::values::{self, ValueHistory, Version};
 
 use super::bulk::{check_copies, confirmed_status, print_keys, wait_for_copies, with_progress};
 use super::read::{row, time_and_writer};
-use super::{argument, call_failed, copies, selected_prefix, valid_key};
-use crate::commands::{Failure, Result, connect, counted, info};
+use super::{argument, call_failed, connect_for_change, copies, selected_prefix, valid_key};
+use crate::commands::{Failure, Result, connect_to_read, counted, info};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control};
 use crate::table::for_people;
 
 pub(super) async fn history(flags: &Flags, out: &mut Output) -> Result {
     let key = valid_key(argument(flags)?)?;
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
     let versions = versions_of(&agent, key).await?;
 
     if out.is_json {
@@ -59,7 +59,7 @@ pub(super) async fn revert(flags: &Flags, out: &mut Output) -> Result {
 async fn revert_key(flags: &Flags, out: &mut Output) -> Result {
     let key = valid_key(argument(flags)?)?;
     let copies = copies(flags)?;
-    let agent = connect(flags).await?;
+    let agent = connect_for_change(flags).await?;
     confirmed_status(&agent).await?;
     check_copies(&agent, copies).await?;
 
@@ -108,7 +108,7 @@ async fn revert_prefix(flags: &Flags, prefix: &str, out: &mut Output) -> Result 
     let copies = copies(flags)?;
     let since = since(flags)?;
     let is_dry_run = flags.is_on("dry-run");
-    let agent = connect(flags).await?;
+    let agent = connect_for_change(flags).await?;
     confirmed_status(&agent).await?;
     check_copies(&agent, copies).await?;
 

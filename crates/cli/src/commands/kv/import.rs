@@ -14,8 +14,8 @@ use serfdom_client::remote::values::{self, Change, Value};
 use self::plan::{Plan, Size};
 use super::bulk::{PROGRESS_INTERVAL, check_copies, confirmed_status, doubt, print_keys, wait_for_copies};
 use super::transfer::read_file;
-use super::{call_failed, copies, reason, utf8, wrong_arguments};
-use crate::commands::{Failure, Result, connect, counted, info};
+use super::{call_failed, connect_for_change, copies, reason, utf8, wrong_arguments};
+use crate::commands::{Failure, Result, counted, info};
 use crate::flags::Flags;
 use crate::output::{Output, error_line, escape_control};
 
@@ -48,7 +48,7 @@ pub(super) async fn import(flags: &Flags, out: &mut Output) -> Result {
         );
     }
 
-    let agent = connect(flags).await?;
+    let agent = connect_for_change(flags).await?;
     check_copies(&agent, copies).await?;
     if flags.is_on("dry-run") {
         report_dry_run(&compare(&agent, values, prefix, replaces).await?, out);

@@ -5,7 +5,7 @@ use serfdom::text::quote;
 use serfdom_client::remote::values::{self, Value, Version, describe_wait};
 
 use super::{argument, call_failed, optional_argument, reason, valid_key};
-use crate::commands::{Failure, Result, connect, info, interruptible};
+use crate::commands::{Failure, Result, connect_to_read, info, interruptible};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control, note};
 use crate::table::{Cell, Style, for_people};
@@ -15,7 +15,7 @@ const SHOWN_MAX: usize = 80;
 
 pub(super) async fn get(flags: &Flags, out: &mut Output) -> Result {
     let key = valid_key(argument(flags)?)?;
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
     let missing = || format!("Error: the key {} does not exist", quote(key.as_bytes()));
     let version = values::get_version(&agent, key).await.map_err(call_failed)?.ok_or_else(missing)?;
     let value = version.change.value().ok_or_else(missing)?;
@@ -35,7 +35,7 @@ pub(super) async fn get(flags: &Flags, out: &mut Output) -> Result {
 
 pub(super) async fn list(flags: &Flags, out: &mut Output) -> Result {
     let prefix = optional_argument(flags)?.unwrap_or_default();
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
     let values = values::list_versions(&agent, prefix).await.map_err(call_failed)?;
 
     if out.is_json {
@@ -56,7 +56,7 @@ pub(super) async fn list(flags: &Flags, out: &mut Output) -> Result {
 
 pub(super) async fn watch(flags: &Flags, out: &mut Output) -> Result {
     let prefix = optional_argument(flags)?.unwrap_or_default();
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
 
     let follow = async {
         let mut watch = values::watch(&agent, prefix).await.map_err(call_failed)?;

@@ -7,7 +7,7 @@ use serfdom_client::remote::values::{self, Status, describe_wait};
 
 use super::bulk::with_progress;
 use super::{call_failed, optional_argument, wrong_arguments};
-use crate::commands::{Result, connect, counted, first_of};
+use crate::commands::{Result, connect, connect_to_read, counted, first_of};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control};
 
@@ -17,7 +17,8 @@ const NAMED_MAX: usize = 5;
 const FULL_PERCENT: usize = 80;
 
 pub(super) async fn status(flags: &Flags, out: &mut Output) -> Result {
-    let agent = connect_without_arguments(flags).await?;
+    reject_arguments(flags)?;
+    let agent = connect_to_read(flags).await?;
     let Some(status) = values::status(&agent).await.map_err(call_failed)? else {
         return Err("Error: this agent does not report the status of its values; upgrade it".into());
     };
@@ -71,12 +72,14 @@ pub(super) async fn forget(flags: &Flags, out: &mut Output) -> Result {
     Ok(())
 }
 
-/// These verbs concern all keys. A key or a prefix must not seem to limit them.
 async fn connect_without_arguments(flags: &Flags) -> Result<Client> {
-    if optional_argument(flags)?.is_some() {
-        return Err(wrong_arguments(flags));
-    }
+    reject_arguments(flags)?;
     connect(flags).await
+}
+
+/// These verbs concern all keys. A key or a prefix must not seem to limit them.
+fn reject_arguments(flags: &Flags) -> Result {
+    if optional_argument(flags)?.is_some() { Err(wrong_arguments(flags)) } else { Ok(()) }
 }
 
 pub(in crate::commands) fn state(status: &Status) -> &'static str {

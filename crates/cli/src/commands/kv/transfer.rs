@@ -13,7 +13,7 @@ use serfdom_client::remote::values::{self, Value, describe_wait};
 use super::bulk::doubt;
 use super::{call_failed, optional_argument};
 use crate::commands::input::read_file_or_stdin;
-use crate::commands::{Failure, Result, connect, counted, info};
+use crate::commands::{Failure, Result, connect_to_read, counted, info};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control};
 
@@ -49,7 +49,7 @@ pub(super) async fn export(flags: &Flags, out: &mut Output) -> Result {
     }
 
     // The status comes first: values that are confirmed only after the list would get no warning.
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
     let status = values::status(&agent).await.map_err(call_failed)?;
     let values = values::list(&agent, prefix).await.map_err(call_failed)?;
     print(values, out);

@@ -8,9 +8,11 @@ use serfdom::text::quote;
 use serfdom_client::remote::values::{self, Change, Value};
 
 use super::bulk::{check_copies, print_keys, wait_for_copies, with_progress};
-use super::{argument, call_failed, copies, selected_prefix, utf8, valid_key, wrong_arguments};
+use super::{
+    argument, call_failed, connect_for_change, copies, selected_prefix, utf8, valid_key, wrong_arguments,
+};
 use crate::commands::input::read_file_or_stdin;
-use crate::commands::{Failure, Result, connect, counted, info};
+use crate::commands::{Failure, Result, counted, info};
 use crate::flags::Flags;
 use crate::output::{Output, note};
 
@@ -49,7 +51,7 @@ pub(super) async fn delete(flags: &Flags, out: &mut Output) -> Result {
 
     let key = valid_key(argument(flags)?)?;
     if flags.is_on("dry-run") {
-        let agent = connect(flags).await?;
+        let agent = connect_for_change(flags).await?;
         check_copies(&agent, copies).await?;
         let value = values::get(&agent, key).await.map_err(call_failed)?;
         report_dry_run(Vec::from_iter(value), out);
@@ -62,7 +64,7 @@ pub(super) async fn delete(flags: &Flags, out: &mut Output) -> Result {
 }
 
 async fn delete_prefix(flags: &Flags, prefix: &str, copies: usize, out: &mut Output) -> Result {
-    let agent = connect(flags).await?;
+    let agent = connect_for_change(flags).await?;
     check_copies(&agent, copies).await?;
     if flags.is_on("dry-run") {
         report_dry_run(values::list(&agent, prefix).await.map_err(call_failed)?, out);
@@ -89,7 +91,7 @@ fn report_dry_run(selected: Vec<Value>, out: &mut Output) {
 }
 
 async fn write(flags: &Flags, change: &Change, copies: usize) -> Result {
-    let agent = connect(flags).await?;
+    let agent = connect_for_change(flags).await?;
     if let Some(warning) = values::write(&agent, change, copies).await.map_err(call_failed)? {
         info::warn(&warning);
     }

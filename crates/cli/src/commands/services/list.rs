@@ -15,7 +15,7 @@ const NO_SERVICES: &str = "No member has a service. Add one to `services` in the
     `serf services register -name=NAME -port=PORT`.";
 
 pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) -> Result {
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
 
     if selection.name.is_none() {
         let services = request(NOT_READ, services::list(&agent, selection)).await?;

@@ -11,7 +11,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_FACTOR: u32 = 20;
 
 pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) -> Result {
-    let agent = connect(flags).await?;
+    let agent = connect_to_read(flags).await?;
     interruptible(watch(&agent, selection, out), Failure::Exit(0)).await
 }
 

@@ -5,7 +5,7 @@ use serfdom::trust::Role;
 use serfdom_client::remote::trust::{Member, Status};
 
 use crate::commands::admin::required_status;
-use crate::commands::connect::connect;
+use crate::commands::connect::connect_to_read;
 use crate::commands::{Result, counted, first_of};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control};
@@ -15,7 +15,7 @@ use crate::table::{Cell, for_people};
 const NAMED_MAX: usize = 8;
 
 pub(super) async fn run(flags: &Flags, out: &mut Output) -> Result {
-    let mut status = required_status(&connect(flags).await?).await?;
+    let mut status = required_status(&connect_to_read(flags).await?).await?;
     status.invitations.sort_by(|a, b| a.names.cmp(&b.names));
 
     let Status { cluster, audit, roles, invitations, revoked, unverified, .. } = &status;
