@@ -31,7 +31,7 @@ pub(crate) struct Definition {
     /// Whether clients have no other names for its checks, so that no other service may have one of these IDs.
     pub(crate) reserves_check_ids: bool,
     pub(crate) origin: Origin,
-    /// What `services.json` stores. No rule depends on it.
+    /// What `services.json` stores.
     pub(crate) written: Written,
     /// The checks that clients have added to a definition of the configuration. They are the last of `checks`.
     pub(crate) added: Vec<ConsulCheck>,
@@ -106,6 +106,15 @@ impl Definition {
     /// The IDs of its checks, without the added ones.
     pub(crate) fn written_check_ids(&self) -> &[String] {
         &self.check_ids[..self.check_ids.len() - self.added.len()]
+    }
+
+    /// Each [`ConsulCheck::former_id`], with the current ID of its check.
+    pub(crate) fn renamed_checks(&self) -> impl Iterator<Item = (&str, &str)> {
+        let checks = match &self.written {
+            Written::Consul(service) => service.checks.as_slice(),
+            Written::Native(_) => &[],
+        };
+        checks.iter().filter_map(|check| Some((check.former_id.as_deref()?, check.id.as_str())))
     }
 
     /// Replaces the checks that clients have added.

@@ -126,6 +126,7 @@ async fn remove_check(cx: &Context, id: String) -> Result<(), RegistryError> {
 
 fn report(status: CheckStatus) -> MethodRouter {
     put(move |cx: Context, Path(id): Path<String>| async move {
+        let id = cx.core().local().reported_check(&id);
         cx.access().require_check(&id).map_err(report_error)?;
 
         let outcome = Outcome::new(status, cx.value("note").unwrap_or_default());
@@ -134,6 +135,7 @@ fn report(status: CheckStatus) -> MethodRouter {
 }
 
 async fn update_check(cx: Context, Path(id): Path<String>, body: Bytes) -> ApiResult<()> {
+    let id = cx.core().local().reported_check(&id);
     cx.access().require_check(&id).map_err(report_error)?;
 
     let outcome = json::report(parse(&body)?).map_err(rejection)?;

@@ -47,6 +47,9 @@ const SINGLE_HEADERS: [&str; 2] = ["Host", "User-Agent"];
 pub(crate) struct ConsulCheck {
     /// Unique on the node.
     pub(crate) id: String,
+    /// The other default ID that release 0.1.0 gave this `ttl` check of a file. Applications may still report to it.
+    #[serde(skip)]
+    pub(crate) former_id: Option<String>,
     pub(crate) name: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) notes: String,
@@ -169,6 +172,10 @@ pub(crate) fn validate(
 }
 
 impl ConsulCheck {
+    pub(super) fn has_ttl(&self) -> bool {
+        !self.ttl.to_std().is_zero()
+    }
+
     fn validate(&self, origin: Origin) -> Result<ServiceCheck, InvalidConsulCheck> {
         self.validate_names()?;
         if origin == Origin::Client && !self.args.is_empty() {
@@ -176,8 +183,7 @@ impl ConsulCheck {
         }
         self.validate_targets()?;
 
-        let has_ttl = !self.ttl.to_std().is_zero();
-        let (name, kind) = match (self.test()?, has_ttl, self.is_alias()) {
+        let (name, kind) = match (self.test()?, self.has_ttl(), self.is_alias()) {
             (Some((name, test)), false, false) => (name, self.attempts(test)?),
             (None, true, false) => ("ttl", self.reports()?),
             (None, false, true) => ("alias", self.alias()),

@@ -52,8 +52,14 @@ pub(in crate::config) fn read(
     let (used, unused): (Vec<_>, Vec<_>) = paths.iter().partition(|path| is_read(path));
     let documents: Vec<_> = used.into_iter().filter_map(|path| read_file(collector, path)).collect();
 
-    let mut reader =
-        Reader { collector, native, defined: Defined::default(), services: Vec::new(), checks: Vec::new() };
+    let mut reader = Reader {
+        collector,
+        native,
+        defined: Defined::default(),
+        files: BTreeSet::new(),
+        services: Vec::new(),
+        checks: Vec::new(),
+    };
     let mut checks = Vec::new();
     for document in documents {
         for (location, value) in document.services {
@@ -76,8 +82,15 @@ fn is_read(path: &Path) -> bool {
     (has_suffix(path, ".json") || has_suffix(path, ".hcl")) && !path.is_dir()
 }
 
+fn file_of(location: &Location) -> Option<&Path> {
+    match location {
+        Location::File(path) | Location::Position(path, ..) => Some(path),
+        Location::Variable(_) | Location::Flag(_) => None,
+    }
+}
+
 fn is_hcl(location: &Location) -> bool {
-    matches!(location, Location::File(path) | Location::Position(path, ..) if has_suffix(path, ".hcl"))
+    file_of(location).is_some_and(|path| has_suffix(path, ".hcl"))
 }
 
 fn entries(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
@@ -121,6 +134,8 @@ struct Reader<'a> {
     native: &'a BTreeSet<&'a str>,
     /// It includes the services that are left out.
     defined: Defined,
+    /// The ID of each service with each file that defines it.
+    files: BTreeSet<(String, Option<PathBuf>)>,
     /// Their checks are in `checks`.
     services: Vec<(Location, ConsulService)>,
     checks: Vec<(Location, OwnedCheck)>,
@@ -137,6 +152,7 @@ impl Reader<'_> {
         let id = json::id_of(&value).unwrap_or_default();
         let shown = logged_name(id.as_bytes());
         self.defined.services.insert(id.clone());
+        self.files.insert((id.clone(), file_of(&location).map(Path::to_owned)));
         if is_hcl(&location) && self.native.contains(id.as_str()) {
             let text = format!("the service '{shown}' is replaced by the one in the setting 'services'");
             return warn(self.collector, &location, text);
@@ -172,10 +188,27 @@ impl Reader<'_> {
         {
             warn(self.collector, &location, warning);
         }
+        self.review_former_ids(&location, &mut service.checks);
         for check in mem::take(&mut service.checks) {
             self.add_check(location.clone(), Some(service.id.clone()), check);
         }
         self.services.push((location, service));
+    }
+
+    /// Keeps the IDs of release 0.1.0 that are unambiguous, and warns of the others. That release read no HCL.
+    fn review_former_ids(&mut self, location: &Location, checks: &mut [ConsulCheck]) {
+        let taken: Vec<_> = checks.iter().filter(|it| it.has_ttl()).map(|it| it.id.clone()).collect();
+        for check in checks {
+            if is_hcl(location) {
+                check.former_id = None;
+            } else if let Some(former) = check.former_id.take_if(|former| taken.contains(former)) {
+                let [id, former] = [&check.id, &former].map(|id| logged_name(id.as_bytes()));
+                let text = format!(
+                    "the check '{id}' was '{former}' in Serfdom 0.1.0, and reports for that ID now reach another check"
+                );
+                self.collector.report_source(Kind::Warning, location, text, "set 'id' on each 'ttl' check");
+            }
+        }
     }
 
     fn read_check(&mut self, location: Location, value: Value) {
@@ -241,7 +274,7 @@ impl Reader<'_> {
         let checks = last_of_each_id(self.collector, "check", self.checks, |it| &it.check.id);
 
         let mut lists: BTreeMap<_, _> =
-            services.iter_mut().map(|(_, it)| (it.id.as_str(), &mut it.checks)).collect_tree();
+            services.iter_mut().map(|(place, it)| (it.id.as_str(), (&*place, &mut it.checks))).collect_tree();
         let mut node_checks = Vec::new();
         for (location, OwnedCheck { service, check }) in checks {
             let Some(service) = service else {
@@ -249,7 +282,12 @@ impl Reader<'_> {
                 continue;
             };
 
-            if let Some(list) = lists.get_mut(service.as_str()) {
+            if let Some((place, list)) = lists.get_mut(service.as_str()) {
+                let file = file_of(&location);
+                if file != file_of(place) && self.files.contains(&(service.clone(), file.map(Path::to_owned)))
+                {
+                    warn_of_remaining_check(self.collector, &location, &check.id, place);
+                }
                 list.push(check);
             } else {
                 let [check, service] = [check.id, service].map(|id| logged_name(id.as_bytes()));
@@ -277,7 +315,12 @@ fn last_of_each_id<T>(
         if let Some(later) = places.get(id) {
             let text =
                 format!("the {kind} '{}' is replaced by the one at {later}", logged_name(id.as_bytes()));
-            collector.report_source(Kind::Warning, &location, text, "to keep both, set another 'id'");
+            let remedy = if is_hcl(&location) == is_hcl(later) {
+                "to keep both, set another 'id'"
+            } else {
+                "Serfdom 0.1.0 skipped HCL, so delete the HCL file if you have converted it to JSON, or else set another 'id'"
+            };
+            collector.report_source(Kind::Warning, &location, text, remedy);
         } else {
             places.insert(id.to_owned(), location.clone());
             kept.push((location, definition));
@@ -286,6 +329,13 @@ fn last_of_each_id<T>(
 
     kept.reverse();
     kept
+}
+
+/// As in Consul, a check outlives the definition of its service that another file replaces.
+fn warn_of_remaining_check(collector: &mut Collector, location: &Location, id: &str, service: &Location) {
+    let id = logged_name(id.as_bytes());
+    let text = format!("the check '{id}' still runs, and can take the service at {service} out of rotation");
+    collector.report_source(Kind::Warning, location, text, "delete the definition that you no longer need");
 }
 
 fn warn(collector: &mut Collector, location: &Location, text: impl Display) {

@@ -182,6 +182,11 @@ impl LocalNode {
         reported.await.map(drop)
     }
 
+    /// The ID of the check that receives the reports for this ID.
+    pub(crate) fn reported_check(&self, id: &str) -> String {
+        self.shared.read(|local| local.services().renamed_check(id).unwrap_or(id).to_owned())
+    }
+
     /// Drains one service, or ends its drain. Returns a warning if a restart undoes that, or if its weight keeps it out.
     pub(crate) async fn set_drained(
         &self,

@@ -111,6 +111,18 @@ impl Services {
             .ok_or_else(|| RegistryError::UnknownCheck(id.to_owned()))
     }
 
+    /// The current ID of the `ttl` check that had this ID in release 0.1.0, unless another `ttl` check has it now.
+    pub(super) fn renamed_check(&self, id: &str) -> Option<&str> {
+        let (service, _) = id.strip_prefix("service:")?.rsplit_once(':')?;
+        let (_, current) =
+            self.entries.get(service)?.definition.renamed_checks().find(|(former, _)| *former == id)?;
+
+        let is_taken = self
+            .find_check(id)
+            .is_ok_and(|(owner, index)| self.entries[&owner].checks[index].ttl().is_some());
+        (!is_taken).then_some(current)
+    }
+
     /// A service as other members see it.
     pub(crate) fn announced(&self, id: &str) -> Option<Service> {
         self.entry(id).ok().map(Entry::announced)

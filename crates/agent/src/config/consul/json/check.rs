@@ -29,6 +29,7 @@ pub(super) fn read(object: &mut Object) -> Result<ConsulCheck, Rejection> {
 
     Ok(ConsulCheck {
         id: or_default(check_id, || id),
+        former_id: None,
         name: object.text("Name")?,
         notes: object.text("Notes")?,
         status: object.status()?.unwrap_or_default(),

@@ -21,8 +21,8 @@ pub(super) fn service(value: Value) -> Value {
         }
     }
 
-    // The order decides the default IDs. A request has the opposite one.
-    checks.append(&mut last_checks);
+    // Unlike a request, a file can have several checks under this key.
+    service.insert("check".to_owned(), last_checks.into());
     service.insert("checks".to_owned(), checks.into());
     Value::Object(service)
 }

@@ -29,7 +29,7 @@ pub(super) fn read(
         return Err(Rejection::NoName("the service"));
     }
 
-    let checks = checks(&mut object, &id, &name, remarks)?;
+    let checks = checks(&mut object, &id, &name, origin, remarks)?;
     let (passing_weight, warning_weight) = weights(&mut object, origin, remarks)?;
     let ports = named_ports(&mut object, remarks)?;
 
@@ -72,17 +72,19 @@ fn checks(
     service: &mut Object,
     id: &str,
     name: &str,
+    origin: Origin,
     remarks: &mut Vec<Remark>,
 ) -> Result<Vec<ConsulCheck>, Rejection> {
-    let list: Vec<Value> = service.read("Checks", "a list of checks")?;
-    let mut written = Vec::new();
-    for value in service.take("Check").into_iter().chain(list) {
-        // PHP and Lua write an empty object as an empty list.
-        if !is_blank(&value) {
-            written.push(Object::of("a check", value)?);
-        }
-    }
-    written.retain(|check| !check.is_unset());
+    let is_file = origin == Origin::Configuration;
+    let mut written = check_objects(match service.take("Check") {
+        Some(Value::Array(blocks)) if is_file => blocks,
+        single => Vec::from_iter(single),
+    })?;
+
+    // The order decides the default IDs. As in Consul, `check` is the last in a file. In release 0.1.0 it was the first.
+    let moved = if is_file { written.len() } else { 0 };
+    written.extend(check_objects(service.read("Checks", "a list of checks")?)?);
+    written.rotate_left(moved);
 
     let count = written.len();
     let mut ids = BTreeSet::new();
@@ -91,6 +93,10 @@ fn checks(
         let mut check = check::read(&mut object)?;
         object.finish(remarks);
 
+        let former_index = (index + moved) % count;
+        if check.id.is_empty() && check.has_ttl() && former_index != index {
+            check.former_id = Some(default_check_id(id, former_index, count));
+        }
         check.id = or_default(check.id, || default_check_id(id, index, count));
         check.name = or_default(check.name, || format!("Service '{name}' check"));
         if ids.insert(check.id.clone()) {
@@ -103,6 +109,17 @@ fn checks(
     }
     checks.reverse();
     Ok(checks)
+}
+
+/// The checks that set anything.
+fn check_objects(values: Vec<Value>) -> Result<Vec<Object>, Rejection> {
+    let mut objects = Vec::new();
+    // PHP and Lua write an empty object as an empty list.
+    for value in values.into_iter().filter(|value| !is_blank(value)) {
+        objects.push(Object::of("a check", value)?);
+    }
+    objects.retain(|check| !check.is_unset());
+    Ok(objects)
 }
 
 /// The weights while the service passes, and while it warns. Only in a file, each has a default of its own.

@@ -141,7 +141,10 @@ impl Entry {
         }
 
         for running in self.checks.iter_mut().filter(|running| running.ttl().is_some()) {
-            if let Some(outcome) = stored.outcome(&running.check.name) {
+            let name = running.check.name.as_str();
+            let renamed = self.definition.renamed_checks().find(|(_, current)| *current == name);
+            let former = renamed.and_then(|(former, _)| stored.outcome(former));
+            if let Some(outcome) = stored.outcome(name).or(former) {
                 running.state = State::of(&Outcome::new(outcome.status, public_line(&outcome.output)));
             }
         }
