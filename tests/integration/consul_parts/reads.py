@@ -67,13 +67,27 @@ def keys_are_kept(request: str, consul: Record, ours: Record) -> None:
         consul["value"] = [404, None]
 
 
+def keys_are_not_redirected(request: str, consul: Record, ours: Record) -> None:
+    """A key with `//` is served in its clean form. Consul redirects to that form."""
+    if request.startswith("Location") and "/v1/kv//" in request:
+        consul["value"] = [200, None]
+
+
+def lenient_consistency(request: str, consul: Record, ours: Record) -> None:
+    """`consistent` overrides `cached` and `max_stale`, and an invalid `max_stale` is ignored. Consul answers 400."""
+    if request.endswith(("?cached&consistent", "?max_stale=x", "?max_stale=1s&consistent")):
+        assert ours["status"] == 200, ours
+        replace(consul, ours)
+
+
 def no_default_reason(request: str, consul: Record, ours: Record) -> None:
     """A maintenance without a reason has empty `Notes`. Consul has a default text."""
     if request == "a maintenance has notes":
         consul["value"] = False
 
 
-DIFFERENCES = [Difference.of(each) for each in (bad_filters, later_versions, no_compression_or_cache, keys_are_kept, no_default_reason)]
+DIFFERENCES = [Difference.of(each) for each in (bad_filters, later_versions, no_compression_or_cache, keys_are_kept, keys_are_not_redirected,
+                                                lenient_consistency, no_default_reason)]
 
 
 def note_header(s: Script, name: str, request: str, headers: dict[str, str] | None = None) -> str:
@@ -138,6 +152,7 @@ def paths_and_parameters(s: Script) -> None:
     s.get(*(f"kv/{query}={value}" for query in ("d?recurse", "d?keys", "d/a?raw") for value in ("yes", "false")))
     for request in "PUT /v1/kv//a", "GET /v1/kv//d/?recurse", "GET //v1/catalog/nodes", "GET /v1/kv/d/x/.././a", "GET /v1/kv/d%2F%2Fa":
         note_header(s, "Location", request)
+    s.send("DELETE", "kv/a")
     s.send("DELETE", "kv/d?recurse=false")
     s.note("keys after recurse=false", s.first.send("GET", "kv/d?keys").status)
     s.send("DELETE", "kv/d?recurse=yes")

@@ -41,9 +41,9 @@ fn values_are_read_as_pairs_bytes_and_keys() {
 }
 
 #[test]
-fn path_with_two_slashes_is_redirected_unless_it_names_a_stored_key() {
+fn path_with_two_slashes_is_cleaned_unless_it_names_a_stored_key() {
     let (_agent, api) = InProcess::with_consul("n", json!({}));
-    assert_eq!(get(&api, "/v1/kv/a//b").status, 301);
+    assert_eq!(get(&api, "/v1/kv/a//b").status, 404);
     write(&api, "PUT /v1/kv/a%2F%2Fb", "old");
 
     write(&api, "PUT /v1/kv/a//b", "new");

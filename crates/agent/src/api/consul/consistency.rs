@@ -4,25 +4,20 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use serfdom::duration::GoDuration;
 
 use super::error::{ApiResult, bad_request};
-use super::request::{Context, invalid};
+use super::request::Context;
 
-/// The name of the requested mode. Fails if the parameters contradict each other.
+/// The name of the requested mode.
+///
+/// Consul also refuses an invalid `max_stale`, and `consistent` beside `max_stale` or `cached`. Release 0.1.0 served
+/// those requests, and the answer is the same in each mode.
 pub(super) fn mode(cx: &Context) -> ApiResult<&'static str> {
-    let mut has_max_stale = false;
-    if let Some(text) = cx.value("max_stale").filter(|text| !text.is_empty()) {
-        let remedy = "use a duration with a unit, such as 30s";
-        let duration = text.parse::<GoDuration>().map_err(|_| invalid("max_stale", text, remedy))?;
-        has_max_stale = duration.as_nanos() > 0;
-    }
+    let max_stale = cx.value("max_stale").and_then(|text| text.parse::<GoDuration>().ok());
+    let has_max_stale = max_stale.is_some_and(|duration| duration.as_nanos() > 0);
 
-    if !cx.has("consistent") {
-        return Ok(if has_max_stale || cx.has("stale") { "stale" } else { "leader" });
-    }
-
-    let other = ["stale", "cached"].into_iter().find(|name| cx.has(name));
-    match if has_max_stale { Some("max_stale") } else { other } {
-        Some(name) => Err(bad_request(format!("'{name}' and 'consistent' exclude each other; remove one"))),
-        None => Ok("consistent"),
+    match (cx.has("consistent"), cx.has("stale")) {
+        (true, true) => Err(bad_request("'stale' and 'consistent' exclude each other; remove one")),
+        (true, false) => Ok("consistent"),
+        (false, is_stale) => Ok(if is_stale || has_max_stale { "stale" } else { "leader" }),
     }
 }
 

@@ -81,7 +81,7 @@ struct Pair<'a> {
 }
 
 async fn read(cx: Context, key: Option<Path<String>>) -> ApiResult {
-    let key = requested_key(key)?;
+    let key = requested_key(&cx, key)?;
     let form = if cx.has("keys") {
         // Consul still accepts its first spelling.
         let separator = cx.value("separator").or_else(|| cx.value("seperator"));
@@ -106,7 +106,7 @@ async fn read(cx: Context, key: Option<Path<String>>) -> ApiResult {
 async fn write(cx: Context, key: Option<Path<String>>, body: Bytes) -> ApiResult {
     check_unconditional(|name| cx.has(name))?;
 
-    let mut value = Value::new(requested_key(key)?, body).map_err(state_error)?;
+    let mut value = Value::new(requested_key(&cx, key)?, body).map_err(state_error)?;
     if let Some(flags) = cx.value("flags") {
         value.flags = flags.parse().map_err(|_| {
             bad_request(format!(
@@ -125,7 +125,7 @@ async fn write(cx: Context, key: Option<Path<String>>, body: Bytes) -> ApiResult
 
 async fn delete(cx: Context, key: Option<Path<String>>) -> ApiResult {
     check_unconditional(|name| cx.has(name))?;
-    let key = requested_key(key)?;
+    let key = requested_key(&cx, key)?;
 
     // Consul deletes the whole prefix even for `recurse=false`. Clients of this agent rely on keeping those keys.
     if cx.value("recurse").is_some_and(|value| parse_flag(value) != Some(false)) {
@@ -143,7 +143,7 @@ async fn delete(cx: Context, key: Option<Path<String>>) -> ApiResult {
     Ok(cx.json(&true))
 }
 
-/// Whether a path names stored keys as it is written. A redirect would hide keys such as `/a` and `a//b`, which
+/// Whether a path names stored keys as it is written. Its clean form would hide keys such as `/a` and `a//b`, which
 /// `serf kv` and release 0.1.0 accept.
 pub(super) async fn names_stored_key(cx: &Context, path: &str) -> bool {
     let Some(encoded) = path.strip_prefix("/v1/kv/") else { return false };
@@ -160,8 +160,8 @@ pub(super) async fn names_stored_key(cx: &Context, path: &str) -> bool {
 }
 
 /// The key or prefix of a request. It may be empty.
-fn requested_key(key: Option<Path<String>>) -> ApiResult<String> {
-    let key = key.map(|Path(key)| key).unwrap_or_default();
+fn requested_key(cx: &Context, key: Option<Path<String>>) -> ApiResult<String> {
+    let key = cx.clean_key.clone().or(key.map(|Path(key)| key)).unwrap_or_default();
     if key.len() > KEY_MAX {
         return Err(state_error(StateError::KeyLength(key.len())));
     }

@@ -5,6 +5,7 @@ mod agent;
 mod answer;
 mod blocking;
 mod catalog;
+mod changed;
 mod consistency;
 mod coordinate;
 mod datacenter;

@@ -1,8 +1,9 @@
-//! Paths with empty or relative segments. As in Consul, they are redirected.
+//! Paths with empty or relative segments. As in Consul, they are redirected, except for those of keys.
 
 use axum::http::StatusCode;
 use axum::http::header::LOCATION;
 use axum::response::{IntoResponse, Response};
+use percent_encoding::percent_decode_str;
 
 /// The redirect to the clean form of a path, unless the path has that form.
 pub(super) fn redirect_to_clean(path: &str, query: &str) -> Option<Response> {
@@ -14,6 +15,19 @@ pub(super) fn redirect_to_clean(path: &str, query: &str) -> Option<Response> {
 
     let message = "the path has '//', '.' or '..'; repeat the request with the path in the header Location";
     Some((StatusCode::MOVED_PERMANENTLY, [(LOCATION, location)], message).into_response())
+}
+
+/// The key in the clean form of a path. It is served without a redirect, because a client such as `curl -f` would take
+/// the redirect for a successful write.
+///
+/// `None` for a path with `..`, which could leave the prefix that a proxy has allowed.
+pub(super) fn clean_key(path: &str) -> Option<String> {
+    if !path.starts_with("/v1/kv/") || path.split('/').any(|segment| segment == "..") {
+        return None;
+    }
+
+    let clean = cleaned(path)?;
+    Some(percent_decode_str(clean.strip_prefix("/v1/kv/")?).decode_utf8_lossy().into_owned())
 }
 
 /// Escapes stay as they are, so that clients can still name a key such as `a//b`.

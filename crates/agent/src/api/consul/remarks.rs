@@ -1,4 +1,4 @@
-//! Logs the parts of registrations that have no effect. Clients repeat their registrations, so each is logged once.
+//! Logs the parts of requests that may not have the intended effect. Clients repeat their requests, so each is logged once.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -15,11 +15,16 @@ pub(super) struct RemarkLog(Mutex<BTreeSet<String>>);
 impl RemarkLog {
     /// `id` is that of the service or the check.
     pub(super) fn log(&self, id: &str, remarks: &[Remark]) {
-        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for remark in remarks {
-            if logged.len() < REMARKS_MAX && logged.insert(remark.to_string()) {
+            if self.is_new(remark.to_string()) {
                 log::warn!(target: "agent.http", "registration of '{}': {remark}", logged_name(id.as_bytes()));
             }
         }
+    }
+
+    /// Whether a remark is still to be logged. It then counts as logged.
+    pub(super) fn is_new(&self, remark: String) -> bool {
+        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        logged.len() < REMARKS_MAX && logged.insert(remark)
     }
 }

@@ -16,6 +16,7 @@ use super::error::{ApiError, ApiResult, bad_request, server_error};
 use super::{AllResults, Api};
 use crate::api::access::Access;
 use crate::api::http::connection::Client;
+use crate::api::http::routes::logged;
 use crate::core::Core;
 use crate::model::selection::Errors;
 use crate::support::text::logged_name;
@@ -32,6 +33,8 @@ pub(super) struct Context {
     parameters: Arc<[(String, String)]>,
     /// The length of the URL in bytes.
     pub(super) url_length: usize,
+    /// The key that replaces the one in the path, which has `//` or `.` as a segment.
+    pub(super) clean_key: Option<String>,
 }
 
 impl<S: Sync> FromRequestParts<S> for Context {
@@ -49,7 +52,7 @@ impl Context {
         let pairs = query.split('&').filter(|pair| !pair.is_empty());
         let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         let parameters = pairs.map(|(name, value)| (decode(name), decode(value))).collect();
-        Self { api, client, parameters, url_length: path.len() + query.len() }
+        Self { api, client, parameters, url_length: path.len() + query.len(), clean_key: None }
     }
 
     pub(super) fn core(&self) -> &Arc<Core> {
@@ -108,6 +111,13 @@ impl Context {
             None => Ok(false),
             Some("") => Ok(true),
             Some(value) => parse_flag(value).ok_or_else(|| invalid(name, value, "use true or false")),
+        }
+    }
+
+    /// Logs a warning about the request, unless an earlier request has caused the same text.
+    pub(super) fn warn(&self, path: &str, text: &str) {
+        if self.api.remarks.is_new(text.to_owned()) {
+            log::warn!(target: "agent.http", "{text}: client={} path={}", self.client.address(), logged(path));
         }
     }
 

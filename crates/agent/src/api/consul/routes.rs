@@ -11,9 +11,9 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
 
 use super::error::{ApiError, ApiResult, not_found};
-use super::path::redirect_to_clean;
+use super::path::{clean_key, redirect_to_clean};
 use super::request::{Context, Operation};
-use super::{Api, agent, consistency, kv, local, query, refusals, register, rights, source, status};
+use super::{Api, agent, changed, consistency, kv, local, query, refusals, register, rights, source, status};
 use crate::api::http::connection::Client;
 use crate::api::http::routes::{URL_MAX, admit, forbid_caching_and_sniffing, logged, url_too_long};
 
@@ -45,7 +45,7 @@ async fn unknown_path(uri: Uri) -> ApiError {
 }
 
 /// Runs all checks, and then the handler.
-async fn check_and_run(cx: Context, mut request: Request, next: Next) -> ApiResult {
+async fn check_and_run(mut cx: Context, mut request: Request, next: Next) -> ApiResult {
     set_bearer_token(&cx, request.headers_mut());
     let _active = match admit(&cx.client, &mut request, BODY_MAX).await {
         Ok(active) => active,
@@ -57,7 +57,14 @@ async fn check_and_run(cx: Context, mut request: Request, next: Next) -> ApiResu
     if let Some(redirect) = redirect_to_clean(uri.path(), uri.query().unwrap_or_default())
         && !Box::pin(is_literal(&cx, request.method(), route, uri.path())).await
     {
-        return Ok(redirect);
+        cx.clean_key = clean_key(uri.path());
+        if cx.clean_key.is_none() {
+            if !request.method().is_safe() {
+                cx.warn(uri.path(), "a write is lost unless its client follows the redirect; remove '//', '.' and '..' from the path");
+            }
+            return Ok(redirect);
+        }
+        cx.warn(uri.path(), "'//' and '/./' in a key count as one '/'; write '/' as %2F to keep them");
     }
 
     if let Some(route) = route {
@@ -65,6 +72,9 @@ async fn check_and_run(cx: Context, mut request: Request, next: Next) -> ApiResu
     }
     cx.check_scope(uri.path(), request.headers())?;
     consistency::mode(&cx)?;
+    if request.method() == Method::GET {
+        changed::warn_of_parameters(&cx, uri.path());
+    }
 
     if cx.has("dc") {
         Box::pin(cx.check_datacenter(Operation::of(request.method(), uri.path()))).await?;
