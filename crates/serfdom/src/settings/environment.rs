@@ -4,6 +4,7 @@ use std::env;
 use std::ffi::OsString;
 
 use serde_json::Value;
+use serfdom_proto::serf::is_site_name;
 
 use super::error::{SettingsError, ValueError, VariableError};
 use super::field::Field;
@@ -16,6 +17,15 @@ use super::values::Settings;
 use crate::text::{self, variable};
 
 const KEY_FILE: &str = "SERF_ENCRYPT_KEY_FILE";
+
+impl Row {
+    /// Why a variable with this text is ignored, and no error. Release 0.1.0 did not read `SERF_SITE` and `SERF_ZONE`, so a
+    /// machine may have them for another purpose.
+    pub fn reason_to_ignore(&self, text: &str) -> Option<&'static str> {
+        let is_invalid = matches!(self.key, "site" | "zone") && !is_site_name(text);
+        is_invalid.then_some("a name must have 1 to 63 lower-case letters, digits, and inner '-' or '_'")
+    }
+}
 
 impl Settings {
     /// Adds settings from the environment. Unknown variables that begin with `SERF_` are ignored.
@@ -68,6 +78,10 @@ impl Settings {
     }
 
     fn field_variable(&mut self, row: &Row, field: Field, name: &str, text: &str) -> Result<(), ValueError> {
+        if let Some(reason) = row.reason_to_ignore(text) {
+            self.ignore(name, reason);
+            return Ok(());
+        }
         if row.value_type == ValueType::Tags
             && let Some(warning) = variable::tags_warning(text)
         {

@@ -85,6 +85,7 @@ fn sample(key: &str, field: Field) -> (Value, String) {
         Text(..) | List(..) => {
             let text = match key {
                 "profile" => "fast",
+                "site" | "zone" => "ams",
                 "bind" | "advertise" => "[::1]:80",
                 "encrypt_key" => "MDEyMzQ1Njc4OWFiY2RlZg==",
                 "gossip.compression" => "lzw",
@@ -141,6 +142,14 @@ fn site_and_zone_are_settings_of_the_node() {
 
     assert_eq!((config.site.as_deref(), config.zone.as_deref()), (Some("ams"), Some("ams-2")));
     assert!(config.tags.is_empty());
+}
+
+#[test]
+fn variable_with_an_invalid_site_or_zone_is_ignored() {
+    let config =
+        env(&[("SERF_NODE_NAME", "n"), ("SERF_SITE", "New York"), ("SERF_ZONE", "example.com")]).unwrap();
+
+    assert!(config.site.is_none() && config.zone.is_none());
 }
 
 #[test]

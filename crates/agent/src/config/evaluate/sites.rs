@@ -3,6 +3,7 @@
 use serfdom::proto::serf::{self, is_site_name};
 
 use crate::config::collector::Collector;
+use crate::config::diagnostic::Location;
 use crate::model::locality::{Locality, SITE_TAG, ZONE_TAG};
 use crate::model::names::LABEL_MAX;
 
@@ -15,6 +16,13 @@ pub(super) fn locality(collector: &mut Collector, node: &mut serf::Config) -> Lo
     let failover = failover(collector, node.site.as_deref());
     let minimum = minimum(collector);
     if !has_site && collector.is_complete() {
+        // Release 0.1.0 ignored SERF_ZONE, so a machine may have it for another purpose.
+        if matches!(collector.values().location("zone"), Some(Location::Variable(_)))
+            && node.zone.take().is_some()
+        {
+            collector.warn("zone", "is ignored without a site; set one with -site or 'site'");
+        }
+
         let dependent = [
             ("zone", node.zone.is_some()),
             ("site_failover", !failover.is_empty()),

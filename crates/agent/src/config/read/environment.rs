@@ -76,6 +76,15 @@ fn insert(
         None => return Err(Error::NotUtf8),
         Some(written) if row.variable_text(written).is_empty() => return Ok(()),
         Some(written) => {
+            if let Some(reason) = row.reason_to_ignore(row.variable_text(written)) {
+                collector.report_at(
+                    Kind::Warning,
+                    location,
+                    row.key,
+                    format!("is ignored, because {reason}"),
+                );
+                return Ok(());
+            }
             if let Some(text) = ambiguity_warning(row, written) {
                 collector.report_at(Kind::Warning, location, row.key, text);
             }
