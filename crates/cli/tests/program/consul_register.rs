@@ -1,6 +1,7 @@
 //! Consul's API: registrations across a restart and beside `serf services`, and Consul's service files.
 
 use std::fs::{self, File};
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
@@ -25,6 +26,12 @@ fn address(agent: &Agent, listener: &str) -> String {
         let (_, rest) = log.rsplit_once(&format!("{listener} addr: '"))?;
         Some(rest.split_once('\'')?.0.to_owned())
     })
+}
+
+/// Sets the modification time of a file to this many minutes ago.
+pub(crate) fn backdate(path: &Path, minutes: u64) {
+    let time = SystemTime::now() - Duration::from_secs(minutes * 60);
+    File::options().write(true).open(path).and_then(|file| file.set_modified(time)).expect("it is writable");
 }
 
 #[test]
@@ -120,8 +127,8 @@ fn reboot_longer_than_the_ttl_keeps_instances_out_until_they_report() {
 
     for (minutes, status) in [(30, "passing"), (61, "critical")] {
         a.kill();
-        let time = SystemTime::now() - Duration::from_secs(minutes * 60);
-        File::create(&last_report).and_then(|file| file.set_modified(time)).expect("it is writable");
+        backdate(&a.path("data/state.log"), 120);
+        backdate(&last_report, minutes);
         a.start(&flags);
 
         let wanted = ["file", "own", "web"].map(|id| format!("service:{id}={status}"));

@@ -8,6 +8,7 @@
 //! | without `tags_file`, the snapshot's path with `.drained` | none that is read: it exists while the node is drained |
 
 use std::fs::{self, File};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -120,6 +121,10 @@ impl Files {
             return None;
         }
         let time = fs::metadata(self.last_report()?).ok()?.modified().ok()?;
+        // Release 0.1.0 takes reports without storing their time.
+        if rollback_time(self.data_dir.as_ref()?).is_some_and(|rollback| rollback > time) {
+            return None;
+        }
 
         // A clock that was set back must not keep a dead instance in service.
         Some(time.elapsed().unwrap_or_else(|ahead| ahead.duration()))
@@ -175,6 +180,19 @@ impl Files {
         })
         .await
     }
+}
+
+/// The modification time of a `state.log` that release 0.1.0 may have left. A rollback moves that file away, and 0.1.0
+/// begins a new one, which is empty or has format 1. Any write of a later release changes the format.
+fn rollback_time(data_dir: &Path) -> Option<SystemTime> {
+    const FORMAT_1: &[u8] = b"serfdom state\n\x01\x00";
+
+    let path = data_dir.join("state.log");
+    let metadata = fs::metadata(&path).ok().filter(fs::Metadata::is_file)?;
+    let mut start = Vec::new();
+    File::open(path).ok()?.take(FORMAT_1.len() as u64).read_to_end(&mut start).ok()?;
+
+    if FORMAT_1.starts_with(&start) { metadata.modified().ok() } else { None }
 }
 
 /// Writes a file so that a slow disk does not stop the node.
