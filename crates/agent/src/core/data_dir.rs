@@ -7,7 +7,7 @@ use serfdom::trust::TrustError;
 use serfdom::{DataDirError, Serf};
 
 use super::local::error::ReadError;
-use super::local::service_files::check_services;
+use super::local::service_files::{check_services, rollback_notes};
 use super::trust::INVITE_ANEW;
 use crate::config::{Kind, Loaded};
 
@@ -55,6 +55,10 @@ pub fn check_data_dir(loaded: &mut Loaded) {
                 "the agent will keep the file aside, and start without the services that it has lost";
             loaded.report(Kind::Warning, KEY, error, effect);
         }
+    }
+
+    for note in rollback_notes(&directory) {
+        loaded.report(Kind::Note, KEY, format!("after a rollback, Serfdom 0.1.0 {note}"), "");
     }
 }
 

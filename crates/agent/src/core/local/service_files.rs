@@ -170,6 +170,17 @@ pub(crate) fn check_services(data_dir: &Path) -> Result<(), ReadError> {
     content.damage.into_iter().next().map_or(Ok(()), Err)
 }
 
+/// What version 0.1.0 would refuse or lose of the services in a data directory. Each phrase begins with "would".
+pub(crate) fn rollback_notes(data_dir: &Path) -> Vec<String> {
+    let content = read(&data_dir.join(DOCUMENT_NAME), &data_dir.join(LOG_NAME)).unwrap_or_default();
+
+    let mut notes = content.stored.rollback_notes();
+    if content.has_log && !content.is_log_outdated {
+        notes.push(format!("would lose the changes in {LOG_NAME}, unless this version stops cleanly first"));
+    }
+    notes
+}
+
 /// An editor that only saves the file does not change it.
 fn hash(document: &str) -> u64 {
     let bytes: Vec<u8> = document.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();

@@ -18,8 +18,9 @@ use crate::config::ServiceSettings;
 use crate::config::consul::check::ConsulCheck;
 use crate::config::consul::definition::ConsulService;
 use crate::config::consul::status::ConsulStatus;
-use crate::config::service::{Definition, Written};
+use crate::config::service::{Definition, Written, owner_name};
 use crate::model::service::CheckStatus;
+use crate::support::text::list;
 
 /// The newest format of both files. Each format adds keys, and a document has the lowest one that has all its keys.
 const FORMAT: u32 = 3;
@@ -203,6 +204,17 @@ impl Stored {
         Ok(serde_json::to_string_pretty(&document)? + "\n")
     }
 
+    /// A phrase for each reason why version 0.1.0 would refuse this state or lose a part of it.
+    pub(super) fn rollback_notes(&self) -> Vec<String> {
+        let mut owners = BTreeMap::<String, Vec<String>>::new();
+        for (id, service) in &self.services {
+            for obstacle in service.rollback_obstacles() {
+                owners.entry(obstacle).or_default().push(owner_name(id));
+            }
+        }
+        owners.iter().map(|(obstacle, owners)| format!("{obstacle} {}", list(owners))).collect()
+    }
+
     fn service(&mut self, id: String) -> &mut StoredService {
         self.services.entry(id).or_default()
     }
@@ -234,6 +246,24 @@ impl Stored {
 impl StoredService {
     pub(super) fn registration(&self) -> Option<Written> {
         self.consul.clone().map(Written::Consul).or_else(|| self.registered.clone().map(Written::Native))
+    }
+
+    /// What version 0.1.0 would do. The name of the service completes each phrase.
+    fn rollback_obstacles(&self) -> Vec<String> {
+        let keys = format_1::newer_keys(self.registered.as_slice(), self.consul.as_slice());
+        let mut obstacles: Vec<_> =
+            keys.iter().map(|key| format!("would not start with '{key}' in")).collect();
+
+        if !self.added_checks.is_empty() {
+            obstacles.push("would not start with the checks that clients have added to".to_owned());
+        }
+        if self.weight.is_some() {
+            obstacles.push("would not start with the weight that is set for".to_owned());
+        }
+        if !self.consul.as_ref().is_none_or(format_1::accepts_texts_of) {
+            obstacles.push("would reject a name, ID, address, tag or metadata, and so drop".to_owned());
+        }
+        obstacles
     }
 
     /// Takes what clients have written of a definition.

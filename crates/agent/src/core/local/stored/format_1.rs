@@ -1,10 +1,13 @@
-//! The keys of registrations in format 1. Version 0.1.0 takes a file with any other key for damaged.
+//! The registrations that version 0.1.0 restores. It reads only format 1, and takes a file with any other key for damaged.
+
+use std::collections::BTreeSet;
 
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::config::ServiceSettings;
 use crate::config::consul::definition::ConsulService;
+use crate::model::service::{ID_MAX, Service, Strictness};
 
 /// Each has spaces between its keys.
 struct Keys {
@@ -25,20 +28,39 @@ const CONSUL: Keys = Keys {
 
 /// Whether format 1 has all keys of these registrations.
 pub(super) fn has_keys_of(native: &[ServiceSettings], consul: &[ConsulService]) -> bool {
-    native.iter().all(|service| NATIVE.cover(service)) && consul.iter().all(|service| CONSUL.cover(service))
+    newer_keys(native, consul).is_empty()
+}
+
+/// The keys of these registrations that format 1 lacks.
+pub(super) fn newer_keys(native: &[ServiceSettings], consul: &[ConsulService]) -> BTreeSet<String> {
+    let mut keys = BTreeSet::new();
+    keys.extend(native.iter().flat_map(|service| NATIVE.missing_for(service)));
+    keys.extend(consul.iter().flat_map(|service| CONSUL.missing_for(service)));
+    keys
+}
+
+/// Whether version 0.1.0 accepts the name, ID, address, tags and metadata of a service.
+pub(super) fn accepts_texts_of(written: &ConsulService) -> bool {
+    let service = written.service();
+    let has_plain_name = service.name.len() <= ID_MAX && service.safe_name() == service.lower_name();
+
+    // It had the strict rules, except that a name could have dots and the port could be missing.
+    let rest = Service { name: "name".into(), port: 1, ..service };
+    has_plain_name && rest.free_address().is_none() && rest.validate(Strictness::Strict).is_ok()
 }
 
 impl Keys {
-    fn cover(&self, service: &impl Serialize) -> bool {
+    fn missing_for(&self, service: &impl Serialize) -> Vec<String> {
         let service = serde_json::to_value(service).unwrap_or_default();
-        let mut checks = service["checks"].as_array().into_iter().flatten();
+        let checks = service["checks"].as_array().into_iter().flatten();
 
-        has_only(&service, self.service) && checks.all(|check| has_only(check, self.check))
+        other_keys(&service, self.service)
+            .chain(checks.flat_map(|check| other_keys(check, self.check)))
+            .collect()
     }
 }
 
-fn has_only(object: &Value, keys: &str) -> bool {
-    object
-        .as_object()
-        .is_some_and(|object| object.keys().all(|key| keys.split(' ').any(|known| known == key)))
+fn other_keys(object: &Value, known: &str) -> impl Iterator<Item = String> {
+    let keys = object.as_object().into_iter().flat_map(|object| object.keys());
+    keys.filter(move |key| !known.split(' ').any(|known| known == *key)).cloned()
 }
