@@ -57,6 +57,7 @@ mod tls;
 mod tokens;
 mod trust;
 mod unreachable;
+mod upgrades;
 mod value_safety;
 mod versions;
 mod warnings;
