@@ -207,6 +207,8 @@ impl CatchUp {
             return Vec::new();
         }
 
+        // A peer that is gone cannot correct its count when absent members expire.
+        self.consulted[Set::Values as usize].retain(|name, _| table.is_present(name.as_bytes()));
         self.size = seeds.map(|seeds| kinship.count_members(table) + kinship.foreign().len() + seeds.silent);
         let (peers_max, pause) = self.pace(cx, table);
         self.next_round = Some(cx.now() + pause);

@@ -94,6 +94,16 @@ fn reboots_do_not_delay_the_expiry() {
 }
 
 #[test]
+fn count_of_a_peer_ends_with_that_peer() {
+    let sim = &mut cluster_without(2..5);
+    reboot(sim, 0..2);
+
+    sim.kill(1);
+
+    assert!(sim.until(2 * DAY, SECOND, is_at_rest));
+}
+
+#[test]
 fn one_decision_counts_everywhere_also_on_a_disk_that_has_missed_it() {
     for is_accept in [false, true] {
         let sim = &mut cluster_without(3..6);
