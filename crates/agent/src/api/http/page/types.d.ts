@@ -8,6 +8,7 @@ interface Summary {
   encryption: "off" | "partial" | "enforced";
   awaits: "members" | "services" | null;
   cut_off: boolean;
+  possibly_stale: boolean;
   site: string | null;
   lost_sites: string[];
   failing_templates: { file: string; step: string }[];
