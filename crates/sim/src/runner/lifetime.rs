@@ -24,6 +24,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const EPOCH: Instant = Instant::from_nanos(1_800_000_000_000_000_000);
 /// Most partitions outlast it.
 const RETENTION: Duration = Duration::from_secs(4);
+/// The `reconnect_timeout` of a forgetful scenario.
+const SHORT_EXPIRY: Duration = Duration::from_secs(20);
 /// The steps of a clock, in seconds.
 const CLOCK_STEPS: [i64; 7] = [0, 0, 5, -5, 3600, -3600, 365 * 86_400];
 /// Time in which all nodes must agree after the faults have ended.
@@ -37,6 +39,8 @@ struct Life<'a> {
     nodes: usize,
     ledger: Ledger,
     backups: BTreeMap<NodeIndex, Stored>,
+    /// The number of deletions that the process of each node has forgotten.
+    forgotten: BTreeMap<NodeIndex, u64>,
     /// The command that is being waited for, and its outcome.
     awaited: Option<(CommandId, Option<Outcome>)>,
     tracer: Tracer<'a>,
@@ -54,7 +58,7 @@ pub(super) fn run(scenario: &Scenario, tracer: Tracer<'_>) -> Verdict {
         let config = Config {
             stored_state: Some(Stored::default()),
             snapshot: scenario.files.then(|| serf::snapshot::Replay::new(false).finish()),
-            reconnect_timeout: if scenario.forgetful { 20 * SECOND } else { 86_400 * SECOND },
+            reconnect_timeout: if scenario.forgetful { SHORT_EXPIRY } else { 86_400 * SECOND },
             awaits_join: true,
             deletion_retention: RETENTION,
             deletions_kept: 0,
@@ -64,7 +68,17 @@ pub(super) fn run(scenario: &Scenario, tracer: Tracer<'_>) -> Verdict {
     }
 
     let ledger = Ledger::default();
-    Life { sim, rng, nodes, ledger, backups: BTreeMap::new(), awaited: None, tracer }.run()
+    Life {
+        sim,
+        rng,
+        nodes,
+        ledger,
+        backups: BTreeMap::new(),
+        forgotten: BTreeMap::new(),
+        awaited: None,
+        tracer,
+    }
+    .run()
 }
 
 impl Life<'_> {
@@ -96,7 +110,7 @@ impl Life<'_> {
 
     fn wait(&mut self, time: Duration) -> Verdict {
         let until = self.sim.now() + time;
-        while let Some((at, event)) = self.sim.advance(until) {
+        while let Some((at, event)) = self.advance(until) {
             (self.tracer)(self.sim.now(), TraceEvent::Event(at, &event));
             match event {
                 Event::Done { id, outcome } => {
@@ -113,6 +127,32 @@ impl Life<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Like [`Sim::advance`], but it also watches the nodes forget deletions, which no event reports.
+    fn advance(&mut self, until: Instant) -> Option<(NodeIndex, Event)> {
+        loop {
+            if let Some(event) = self.sim.take_event() {
+                return Some(event);
+            }
+            if !self.sim.step(until) {
+                return None;
+            }
+
+            let at = self.sim.last_recipient();
+            let forgotten = self.sim.node(at).map_or(0, |node| node.stats().deletions_forgotten);
+            let before = self.forgotten.insert(at, forgotten).unwrap_or_default();
+            if forgotten > before && self.has_expired_peers(at) {
+                self.ledger.record_forgetting_without_expired();
+            }
+        }
+    }
+
+    /// Whether a node has stopped counting a peer, because that has been away for the short `reconnect_timeout`.
+    fn has_expired_peers(&self, at: NodeIndex) -> bool {
+        let Some(node) = self.sim.node(at) else { return false };
+        let alive = (0..self.nodes).filter(|of| self.sim.status(at, *of) == Status::Alive).count();
+        node.config().reconnect_timeout == SHORT_EXPIRY && alive + node.absent_members().len() < self.nodes
     }
 
     /// Runs a command to its end.

@@ -110,6 +110,14 @@ impl Ledger {
         }
     }
 
+    /// Withdraws the promise of each deletion so far. Expired members may forget deletions of their own meanwhile, and
+    /// neither side can then tell the other's deleted keys from its new ones.
+    pub(super) fn record_forgetting_without_expired(&mut self) {
+        for key in self.keys.values_mut().filter(|key| key.is_deleted) {
+            key.promised = 0;
+        }
+    }
+
     /// Checks what a node shows after all nodes have agreed.
     pub(super) fn check(&self, sim: &Sim, at: NodeIndex) -> Verdict {
         for (name, key) in &self.keys {
