@@ -6,11 +6,12 @@ use crate::serf::context::Context;
 use crate::serf::extension::{self, Header, Kind};
 use crate::serf::members::table::Table;
 use crate::serf::replication::index::Span;
-use crate::serf::replication::sets::Set;
+use crate::serf::replication::set::Set;
 use crate::serf::state::entry::Entry;
 use crate::serf::state::limits::WRITER_MAX;
 use crate::serf::state::member_state::Change;
 use crate::serf::trust::Proof;
+use crate::swim::Host;
 use crate::wire::value::messages;
 use crate::wire::{List, Value};
 
@@ -236,4 +237,13 @@ pub(super) fn unpack(bytes: &[u8], max: usize) -> Option<Vec<u64>> {
         return None;
     }
     Some(numbers.iter().map(|number| u64::from_be_bytes(*number)).collect())
+}
+
+/// A received message whose header is read.
+#[derive(Clone, Copy)]
+pub(super) struct Message<'a> {
+    pub(super) source: &'a Host,
+    pub(super) kind: Kind,
+    pub(super) set: Set,
+    pub(super) header: Header<'a>,
 }

@@ -2,34 +2,31 @@
 //!
 //! | Modules | Content |
 //! |---|---|
-//! | `index`, `store`, `set`, `sets`, `parts` | the entries, their digests, and the rules for merging |
+//! | `replica` | routes messages, commands and deadlines to the parts below |
+//! | `sync` | getting what gossip has not brought, and knowing when that is done |
+//! | `writes`, `accepted` | the way of a write: checks, stamp and disk |
+//! | `sets` | finds the entries of a set in one of the next three parts |
+//! | `values` | the shared values, with their cluster ID, floor, dates, copies and handover |
+//! | `states` | the states of the members, and their further parts |
+//! | `records` | what the admin key has signed |
 //! | `messages`, `news` | the messages, and the gossip about a changed entry |
-//! | `fetch`, `repair`, `catch_up` | getting what gossip has not brought, and knowing when that is done |
-//! | `batch`, `storage`, `writer`, `copies`, `arrivals` | the way of a write: checks, disk, further members |
-//! | `clocks`, `kinship` | which date and which peers can be trusted |
-//! | `comparison`, `handover`, `rounds` | whether peers have the values: before an end, and before a decision |
-//! | `replica` | routes messages and deadlines to these parts |
+//! | `set`, `store`, `index`, `merge` | what all sets have in common: entries, digests and checks |
+//! | `quorum` | the thresholds of votes |
 //!
 #![cfg_attr(doc, doc = include_str!("README.md"))]
 
-mod arrivals;
-mod batch;
-mod catch_up;
-mod clocks;
-mod comparison;
-mod copies;
-mod fetch;
-mod handover;
+mod accepted;
 mod index;
-mod kinship;
+mod merge;
 pub(super) mod messages;
 mod news;
-mod parts;
-mod repair;
+mod quorum;
+mod records;
 pub(super) mod replica;
-mod rounds;
 mod set;
 mod sets;
-mod storage;
+mod states;
 mod store;
-mod writer;
+mod sync;
+mod values;
+mod writes;

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use crate::serf::context::{Context, StateGossip};
 use crate::serf::extension::Kind;
 use crate::serf::replication::messages::{Notice, Step, WireEntry, encode};
-use crate::serf::replication::sets::Set;
+use crate::serf::replication::set::Set;
 use crate::serf::state::entry::Entry;
 use crate::serf::state::member_state::MemberState;
 use crate::serf::trust::Proof;

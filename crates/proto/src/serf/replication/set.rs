@@ -1,7 +1,9 @@
 //! The names of the sets of entries.
 
+use crate::serf::context::Context;
 use crate::serf::mark;
-use crate::serf::members::table::Record;
+use crate::serf::members::table::{Record, Table};
+use crate::serf::state::error::StateError;
 use crate::serf::trust::record::RECORD_SET;
 
 /// A set of entries. Each has its own digest and its own repairs.
@@ -27,4 +29,10 @@ impl Set {
             Self::Records => mark::has_records(meta),
         }
     }
+}
+
+/// A node without the mark keeps no set.
+pub(super) fn check_mark(cx: &Context, table: &Table) -> Result<(), StateError> {
+    let is_marked = table.get(cx.name().as_bytes()).is_some_and(|me| mark::has_state(&me.identity().meta));
+    if is_marked { Ok(()) } else { Err(StateError::Unmarked) }
 }

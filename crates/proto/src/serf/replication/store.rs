@@ -20,7 +20,7 @@ pub(super) const COMPARED_MAX: usize = 4096;
 
 /// Entries by key. A hidden entry is kept, but is not in the index.
 #[derive(Debug, Default)]
-pub(super) struct Store {
+pub(crate) struct Store {
     entries: BTreeMap<Name, Entry>,
     index: Index,
     usage: Usage,

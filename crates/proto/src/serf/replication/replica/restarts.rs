@@ -1,19 +1,14 @@
 //! The replicated state in a restart, and the first state of the local node.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Replica;
 use crate::serf::context::Context;
 use crate::serf::members::table::Table;
-use crate::serf::replication::kinship::Kinship;
 use crate::serf::replication::messages::WireEntry;
-use crate::serf::replication::parts::place_of;
-use crate::serf::replication::sets::Set;
-use crate::serf::state::member_state::Change;
-use crate::serf::state::{Entry, Lineage, MemberState};
-use crate::swim::Severity;
+use crate::serf::replication::set::Set;
+use crate::serf::state::Lineage;
 use crate::wire::value::messages;
 use crate::wire::{Dialect, List, Reader, Writer};
 
@@ -41,8 +36,8 @@ impl Replica {
         let (values, history, lineage) = if self.writer.has_disk() {
             Default::default()
         } else {
-            let history = Vec::from_iter(self.sets.history().iter().map(WireEntry::of));
-            (entries(Set::Values), history, self.kinship.lineage().to_bytes().to_vec())
+            let history = Vec::from_iter(self.sets.values.entries().history().iter().map(WireEntry::of));
+            (entries(Set::Values), history, self.sets.values.kinship().lineage().to_bytes().to_vec())
         };
 
         let saved = Saved {
@@ -53,9 +48,9 @@ impl Replica {
             lineage: &lineage,
             records: List::of(&records),
             digest: self.digest(Set::Values),
-            behind: self.catch_up.behind(),
-            is_readable: self.catch_up.is_readable(Set::Values),
-            has_gaps: self.has_gaps,
+            behind: self.sync.catch_up().behind(),
+            is_readable: self.sync.catch_up().is_readable(Set::Values),
+            has_gaps: self.sets.values.has_gaps(),
         };
         let mut bytes = Vec::new();
         saved.write(&mut Writer::new(&mut bytes, Dialect::Gossip));
@@ -72,15 +67,19 @@ impl Replica {
             let mut parts = entries(list);
             self.restore_records(cx, entries(saved.records), &mut parts);
             for part in parts {
-                self.sets.restore_part(cx, table, set, part);
+                self.sets.states.restore_part(cx, table, set, part);
             }
         }
         if let Some(lineage) = Lineage::from_bytes(saved.lineage)
-            && !self.has_values()
+            && !self.sets.values.has_values()
         {
             let mut values = entries(saved.values);
             self.restore_records(cx, entries(saved.records), &mut values);
-            self.resume_values(cx, entries(saved.history), values, lineage);
+            self.sets.values.resume(cx, entries(saved.history), values, lineage);
+            // This node may have a disk now.
+            for entry in self.sets.values.store().with_prefix(b"") {
+                self.writer.mark_dirty(cx.now(), entry.key.clone(), None);
+            }
         }
         if !saved.records.is_empty() {
             self.writer.mark_records(cx.now());
@@ -88,25 +87,13 @@ impl Replica {
 
         let has_same_values = self.digest(Set::Values) == saved.digest;
         if has_same_values {
-            self.catch_up.doubt_values(saved.is_readable);
-            self.has_gaps = saved.has_gaps;
+            self.sync.doubt_values(saved.is_readable);
+            self.sets.values.set_gaps(saved.has_gaps);
         }
         for set in Set::ALL {
             if saved.behind & (1 << set as u8) == 0 && (set != Set::Values || has_same_values) {
-                self.catch_up.complete(set);
+                self.sync.complete(set);
             }
-        }
-    }
-
-    fn resume_values(&mut self, cx: &mut Context, history: Vec<Entry>, values: Vec<Entry>, lineage: Lineage) {
-        self.sets.restore_values(history, values);
-        self.review_values(cx);
-        self.kinship = Kinship::new(cx, lineage);
-        self.handover.set_news(self.has_values());
-
-        // This node may have a disk now.
-        for entry in self.sets.store(Set::Values).with_prefix(b"") {
-            self.writer.mark_dirty(cx.now(), entry.key.clone(), None);
         }
     }
 
@@ -117,27 +104,6 @@ impl Replica {
         pairs: &[(u8, String, Vec<u8>)],
         has_peers: bool,
     ) {
-        let before = self.member_state(cx.name().as_bytes());
-        let numbers = before.further_parts().map(|(number, _)| number).chain([0]);
-        let mut parts: BTreeMap<u8, Vec<Change<'_>>> = numbers.map(|number| (number, Vec::new())).collect();
-        for (number, key, value) in pairs {
-            parts.entry(*number).or_default().push((key, Some(value)));
-        }
-
-        let empty = MemberState::default();
-        for (number, pairs) in parts {
-            match empty.changed(pairs) {
-                Ok(part) if part == self.sets.own_part(cx, number) => {}
-                Ok(part) => {
-                    let previous = self.sets.write_own_part(cx, number, &part);
-                    // Otherwise the first join announces it.
-                    if has_peers {
-                        let (set, key) = place_of(cx.name(), number);
-                        self.spread_stored(cx, set, &key, previous.as_ref());
-                    }
-                }
-                Err(error) => cx.log(Severity::Warn, format_args!("the first state is incomplete: {error}")),
-            }
-        }
+        self.sets.states.set_first_state(cx, pairs, has_peers);
     }
 }

@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use core::{iter, mem};
 
-use crate::serf::replication::sets::{Set, Sets};
+use crate::serf::replication::set::Set;
+use crate::serf::replication::sets::Sets;
 use crate::serf::state::{Entry, Lineage, Stored};
 use crate::swim::{Instant, Name};
 
@@ -20,17 +21,17 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// What a node has to store beside its entries.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Standing {
+pub(crate) struct Standing {
     /// Whether the node has all values that its cluster had at some time.
-    pub(super) is_complete: bool,
+    pub(crate) is_complete: bool,
     /// Whether it has compared them with a cluster since its start.
-    pub(super) is_caught_up: bool,
-    pub(super) lineage: Lineage,
+    pub(crate) is_caught_up: bool,
+    pub(crate) lineage: Lineage,
 }
 
 /// The state of the driver's disk.
 #[derive(Debug, Default)]
-pub(super) struct Storage {
+pub(crate) struct Storage {
     /// The keys whose entries of peers are not stored yet.
     dirty: BTreeSet<Name>,
     /// The former entries of dirty keys, for the history.
@@ -59,7 +60,7 @@ struct RunningWrite {
 }
 
 impl Storage {
-    pub(super) fn new(stored: &Stored) -> Self {
+    pub(crate) fn new(stored: &Stored) -> Self {
         Self {
             is_complete: stored.is_complete,
             lineage: stored.lineage.unwrap_or_default(),
@@ -186,7 +187,7 @@ impl Storage {
         dropped: Option<Vec<Entry>>,
         standing: Standing,
     ) -> Stored {
-        let store = sets.store(Set::Values);
+        let store = sets.values.store();
         let mut addition = Stored {
             values: mem::take(&mut self.replaced),
             is_complete: standing.is_complete && is_worth_recording(sets, standing) && self.dirty.is_empty(),
@@ -204,7 +205,7 @@ impl Storage {
         };
         Stored {
             values: store.with_prefix(b"").cloned().collect(),
-            history: sets.history().iter().cloned().collect(),
+            history: sets.values.entries().history().iter().cloned().collect(),
             lineage: Some(standing.lineage),
             is_whole: true,
             dropped,
@@ -231,5 +232,5 @@ impl Storage {
 
 /// A node that has never had a value or a peer may be about to join a cluster that has some.
 fn is_worth_recording(sets: &Sets, standing: Standing) -> bool {
-    sets.store(Set::Values).len() > 0 || standing.lineage.floor > 0 || standing.is_caught_up
+    sets.values.store().len() > 0 || standing.lineage.floor > 0 || standing.is_caught_up
 }

@@ -9,6 +9,7 @@ use core::mem;
 use core::time::Duration;
 
 use crate::serf::context::Context;
+use crate::serf::replication::quorum::is_majority;
 use crate::swim::{Instant, LoggedName, Name, Severity, Topic};
 
 const SECOND: i64 = 1_000_000_000;
@@ -119,7 +120,7 @@ impl Clocks {
         votes.sort_unstable();
         let median = votes[votes.len() / 2];
         let supporters = votes.iter().filter(|vote| vote.abs_diff(median) <= TOLERANCE).count();
-        let correction = if 2 * supporters > votes.len() { median } else { 0 };
+        let correction = if is_majority(supporters, votes.len()) { median } else { 0 };
 
         if correction != 0 && self.correction.abs_diff(correction) > TOLERANCE {
             let offset = Offset(correction.saturating_neg());

@@ -10,10 +10,10 @@ use core::time::Duration;
 use crate::serf::command::{Failure, Outcome};
 use crate::serf::context::Context;
 use crate::serf::members::table::Table;
-use crate::serf::replication::comparison::Comparison;
 use crate::serf::replication::index::{Index, SETTLING};
-use crate::serf::replication::kinship::Kinship;
 use crate::serf::replication::messages::Question;
+use crate::serf::replication::values::comparison::Comparison;
+use crate::serf::replication::values::kinship::Kinship;
 use crate::serf::state::StateError;
 use crate::swim::{CommandId, Instant, Severity};
 
@@ -26,7 +26,7 @@ const SHORT_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The handover of a node, and its flushes.
 #[derive(Debug, Default)]
-pub(super) struct Handover {
+pub(crate) struct Handover {
     stage: Stage,
     commands: Vec<CommandId>,
     /// Whether values have changed, or a member has left, since a peer last had all of them.
@@ -61,11 +61,11 @@ struct Flush {
 }
 
 impl Handover {
-    pub(super) fn has_begun(&self) -> bool {
+    pub(crate) fn has_begun(&self) -> bool {
         !matches!(self.stage, Stage::NotBegun)
     }
 
-    pub(super) fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         matches!(self.stage, Stage::Draining { .. } | Stage::Comparing { .. })
     }
 
@@ -73,7 +73,7 @@ impl Handover {
         self.has_news = has_news;
     }
 
-    pub(super) fn flushes(&self) -> usize {
+    pub(crate) fn flushes(&self) -> usize {
         self.flushes.len()
     }
 

@@ -10,10 +10,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
-use core::time::Duration;
 
 use crate::serf::context::Context;
-use crate::serf::replication::sets::{Set, Sets};
+use crate::serf::replication::accepted::{Accepted, Sequel};
+use crate::serf::replication::set::Set;
+use crate::serf::replication::sets::Sets;
 use crate::serf::replication::store::{SIGNED_MAX, Usage};
 use crate::serf::state::entry::{Entry, value_stamp};
 use crate::serf::state::error::StateError;
@@ -21,60 +22,37 @@ use crate::serf::state::limits::{
     DELETION_BYTES_MAX, DELETIONS_MAX, RESTORE_FACTOR, SHARED_BYTES_MAX, SHARED_KEYS_MAX, VALUE_MAX,
 };
 use crate::serf::state::member_state::{MemberState, check_key};
-use crate::serf::state::write::{Operation, Repetition, Write};
+use crate::serf::state::write::{Operation, Write};
 use crate::swim::{CommandId, Name};
 
 /// A deleted prefix renews the deletions below it, unless they are more. Otherwise a prefix that is deleted regularly
 /// would keep all its keys from being forgotten.
 const RENEWED_MAX: usize = 1024;
 
-/// A write that has passed its checks.
-#[derive(Debug)]
-pub(super) struct Accepted {
-    pub(super) id: CommandId,
-    /// The entry of a put or a delete.
-    pub(super) entry: Option<Entry>,
-    pub(super) copies: usize,
-    pub(super) timeout: Duration,
-    pub(super) repetition: Repetition,
-    pub(super) sequel: Sequel,
-}
-
-/// What follows when the batch of a write is in effect.
-#[derive(Debug)]
-pub(super) enum Sequel {
-    /// The write ends, when it has its copies.
-    Copies,
-    /// It continues in a later batch.
-    Rest(Operation),
-    /// Its record is in effect, and the values with these keys are written anew.
-    Rewritten(Vec<Name>),
-}
-
 /// What the stamps of writes depend on.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Stamping {
-    pub(super) date: u64,
-    pub(super) floor: u64,
+pub(crate) struct Stamping {
+    pub(crate) date: u64,
+    pub(crate) floor: u64,
 }
 
 /// Writes that are stored together. Each one sees the earlier ones.
 #[derive(Debug)]
-pub(super) struct Batch {
-    pub(super) writes: Vec<Accepted>,
+pub(crate) struct Batch {
+    pub(crate) writes: Vec<Accepted>,
     /// The new entries.
-    pub(super) values: BTreeMap<Name, Entry>,
+    pub(crate) values: BTreeMap<Name, Entry>,
     /// The changed parts of the state of this node, by number.
-    pub(super) parts: BTreeMap<u8, MemberState>,
-    pub(super) records: Vec<Entry>,
+    pub(crate) parts: BTreeMap<u8, MemberState>,
+    pub(crate) records: Vec<Entry>,
     /// The room that the shared values take after the batch.
     usage: Usage,
     stamping: Stamping,
 }
 
 impl Batch {
-    pub(super) fn new(sets: &Sets, stamping: Stamping) -> Self {
-        let usage = sets.store(Set::Values).usage();
+    pub(crate) fn new(sets: &Sets, stamping: Stamping) -> Self {
+        let usage = sets.values.store().usage();
         Self {
             writes: Vec::new(),
             values: BTreeMap::new(),
@@ -86,12 +64,12 @@ impl Batch {
     }
 
     /// Whether further writes must wait, because their signatures would stop the node for too long.
-    pub(super) fn is_full(&self, cx: &Context) -> bool {
+    pub(crate) fn is_full(&self, cx: &Context) -> bool {
         cx.verifier.is_some() && self.values.len() >= SIGNED_MAX
     }
 
     /// Checks a write, and adds it. An error changes nothing.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         cx: &Context,
         sets: &Sets,
@@ -135,7 +113,7 @@ impl Batch {
 
         let mut changed = Vec::new();
         for (number, changes) in by_part {
-            let before = self.parts.get(&number).cloned().unwrap_or_else(|| sets.own_part(cx, number));
+            let before = self.parts.get(&number).cloned().unwrap_or_else(|| sets.states.own_part(cx, number));
             let after = before.changed(changes)?;
             if after != before {
                 changed.push((number, after));
@@ -146,7 +124,7 @@ impl Batch {
     }
 
     fn current<'a>(&'a self, sets: &'a Sets, key: &Name) -> Option<&'a Entry> {
-        self.values.get(key).or_else(|| sets.store(Set::Values).get(key.as_bytes()))
+        self.values.get(key).or_else(|| sets.values.store().get(key.as_bytes()))
     }
 
     /// Adds the entry of a put or a delete, and returns it. An equal value gets a new stamp too: otherwise it would lose
@@ -208,7 +186,7 @@ impl Batch {
     fn list_deletions(&self, sets: &Sets, prefix: &[u8], writer: &Name) -> Vec<Entry> {
         let written = self.values.values().filter(|entry| entry.key.as_bytes().starts_with(prefix));
         let stored =
-            sets.store(Set::Values).with_prefix(prefix).filter(|entry| !self.values.contains_key(&entry.key));
+            sets.values.store().with_prefix(prefix).filter(|entry| !self.values.contains_key(&entry.key));
         let (live, deleted): (Vec<&Entry>, Vec<&Entry>) =
             written.chain(stored).partition(|entry| entry.value.is_some());
 

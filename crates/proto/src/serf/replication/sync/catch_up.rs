@@ -18,9 +18,10 @@ use core::time::Duration;
 use crate::serf::context::Context;
 use crate::serf::extension;
 use crate::serf::members::table::{Record, Table};
-use crate::serf::replication::kinship::Kinship;
-use crate::serf::replication::repair::Source;
-use crate::serf::replication::sets::Set;
+use crate::serf::replication::quorum::{compare_with_half, is_majority};
+use crate::serf::replication::set::Set;
+use crate::serf::replication::sync::repair::Source;
+use crate::serf::replication::values::kinship::Kinship;
 use crate::swim::{Backoff, Instant, Name, Peer, SMALL_CLUSTER, Severity};
 
 /// The first pause between two rounds of questions. It doubles with each round, as does the number of peers.
@@ -55,7 +56,7 @@ pub(crate) enum Cluster {
 
 /// The progress of this node's catching up.
 #[derive(Debug, Default)]
-pub(super) struct CatchUp {
+pub(crate) struct CatchUp {
     is_caught_up: [bool; 4],
     /// Whether the node has had all values of its cluster at an earlier time.
     was_complete: bool,
@@ -83,13 +84,13 @@ pub(super) struct CatchUp {
 
 impl CatchUp {
     /// Whether this node has caught up with a cluster. That lasts until it stops.
-    pub(super) fn is_caught_up(&self, set: Set) -> bool {
+    pub(crate) fn is_caught_up(&self, set: Set) -> bool {
         // Records have no wait of their own: a peer with other records is no source for the other sets.
         set == Set::Records || self.is_caught_up[set as usize]
     }
 
     /// Whether the entries of a set may be read.
-    pub(super) fn is_readable(&self, set: Set) -> bool {
+    pub(crate) fn is_readable(&self, set: Set) -> bool {
         match set {
             Set::Values | Set::Records => self.is_caught_up(set) || self.was_complete,
             Set::MemberStates | Set::Parts => {
@@ -116,7 +117,7 @@ impl CatchUp {
         self.has_copy = true;
     }
 
-    pub(super) fn has_unconfirmed_copy(&self) -> bool {
+    pub(crate) fn has_unconfirmed_copy(&self) -> bool {
         self.has_copy && !self.is_caught_up(Set::Values)
     }
 
@@ -126,7 +127,7 @@ impl CatchUp {
         self.was_complete |= self.has_copy;
     }
 
-    pub(super) fn is_possibly_stale(&self) -> bool {
+    pub(crate) fn is_possibly_stale(&self) -> bool {
         self.is_stale && !self.is_caught_up(Set::Values)
     }
 
@@ -145,7 +146,7 @@ impl CatchUp {
     }
 
     /// One bit for each set with which this node has not caught up.
-    pub(super) fn behind(&self) -> u8 {
+    pub(crate) fn behind(&self) -> u8 {
         Set::ALL.into_iter().filter(|set| !self.is_caught_up(*set)).map(|set| 1 << set as u8).sum()
     }
 
@@ -175,7 +176,7 @@ impl CatchUp {
     }
 
     /// For peers that have not caught up either: the members and seeds that this node knows of. 0 if it cannot tell.
-    pub(super) fn size(&self) -> u32 {
+    pub(crate) fn size(&self) -> u32 {
         let size = self.size.filter(|_| !self.is_caught_up(Set::Values));
         u32::try_from(size.unwrap_or_default()).unwrap_or(u32::MAX)
     }
@@ -300,7 +301,7 @@ impl CatchUp {
 
             let has_majority = match set {
                 Set::Values => self.has_majority(kinship),
-                _ => 2 * (1 + self.consulted[set as usize].len()) > kinship.count_present(table),
+                _ => is_majority(1 + self.consulted[set as usize].len(), kinship.count_present(table)),
             };
             if (set == Set::Values && self.is_accepted) || (cx.enforces_roles() && has_majority) {
                 self.complete(set);
@@ -347,6 +348,6 @@ impl CatchUp {
 
         let consulted = &self.consulted[Set::Values as usize];
         let size = consulted.values().copied().fold(own, usize::max);
-        (2 * (1 + consulted.len())).cmp(&size)
+        compare_with_half(1 + consulted.len(), size)
     }
 }

@@ -27,7 +27,7 @@ pub(super) const DISCARDED: u64 = u64::MAX;
 
 /// The lineage of this node, and what it knows about those of its peers.
 #[derive(Debug, Default)]
-pub(super) struct Kinship {
+pub(crate) struct Kinship {
     lineage: Lineage,
     /// The live peers with the ID of this node.
     kin: BTreeSet<Name>,
@@ -53,27 +53,27 @@ impl Kinship {
         kinship
     }
 
-    pub(super) fn lineage(&self) -> Lineage {
+    pub(crate) fn lineage(&self) -> Lineage {
         self.lineage
     }
 
-    pub(super) fn floor(&self) -> u64 {
+    pub(crate) fn floor(&self) -> u64 {
         self.lineage.floor
     }
 
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.lineage.size as usize
     }
 
-    pub(super) fn witnesses(&self) -> usize {
+    pub(crate) fn witnesses(&self) -> usize {
         self.witnesses.len()
     }
 
-    pub(super) fn foreign(&self) -> impl ExactSizeIterator<Item = &Name> {
+    pub(crate) fn foreign(&self) -> impl ExactSizeIterator<Item = &Name> {
         self.foreign.keys()
     }
 
-    pub(super) fn is_foreign(&self, name: &Name) -> bool {
+    pub(crate) fn is_foreign(&self, name: &Name) -> bool {
         self.foreign.contains_key(name)
     }
 
@@ -83,7 +83,7 @@ impl Kinship {
     }
 
     /// The other members that exchange values with this node, beginning at a random one.
-    pub(super) fn peers<'a>(
+    pub(crate) fn peers<'a>(
         &'a self,
         cx: &mut Context,
         table: &'a Table,
@@ -255,7 +255,7 @@ impl Kinship {
 
     /// Whether the digests of a peer say that an operator has moved this node's cluster to the peer's ID. If both
     /// clusters were moved at once, the lower ID stays.
-    pub(super) fn must_follow(&self, header: &Header<'_>, digests: &Digests) -> bool {
+    pub(crate) fn must_follow(&self, header: &Header<'_>, digests: &Digests) -> bool {
         let own = self.lineage;
         let stays = own.former == header.cluster && own.cluster < header.cluster;
         own.is_settled && digests.former == own.cluster && header.cluster != own.cluster && !stays
@@ -282,12 +282,12 @@ impl Kinship {
     }
 
     /// The live members that exchange values, this node included.
-    pub(super) fn count_present(&self, table: &Table) -> usize {
+    pub(crate) fn count_present(&self, table: &Table) -> usize {
         table.iter().filter(|record| extension::is_reader(record) && !self.is_foreign(record.name())).count()
     }
 
     /// The live and the absent members that exchange values.
-    pub(super) fn count_members(&self, table: &Table) -> usize {
+    pub(crate) fn count_members(&self, table: &Table) -> usize {
         self.count_present(table) + self.absent
     }
 

@@ -8,15 +8,15 @@ use core::time::Duration;
 
 use crate::serf::command::{Failure, Outcome};
 use crate::serf::context::Context;
-use crate::serf::extension;
-use crate::serf::mark;
 use crate::serf::members::table::{Record, Table};
-use crate::serf::replication::comparison::{Answer, Comparison};
 use crate::serf::replication::index::{Index, SETTLING};
-use crate::serf::replication::kinship::Kinship;
 use crate::serf::replication::messages::{Question, Sums};
+use crate::serf::replication::quorum::{is_at_least_half, is_majority};
 use crate::serf::replication::store::Store;
+use crate::serf::replication::values::comparison::{Answer, Comparison};
+use crate::serf::replication::values::kinship::Kinship;
 use crate::serf::state::{DELETION_BYTES_MAX, Obstacle, StateError};
+use crate::serf::{extension, mark};
 use crate::swim::{CommandId, Instant, Name};
 
 /// A round ends after this time without progress. The next one waits as long.
@@ -64,7 +64,7 @@ impl Voter {
     /// cluster, without itself, includes another member of each earlier majority.
     fn find_obstacle(&self, present: usize, size: usize) -> Option<Obstacle> {
         let witnesses = self.witnesses.max(present.saturating_sub(1));
-        (present < size && 2 * witnesses < size).then(|| Obstacle::Restarted(self.name.clone()))
+        (present < size && !is_at_least_half(witnesses, size)).then(|| Obstacle::Restarted(self.name.clone()))
     }
 }
 
@@ -250,7 +250,7 @@ pub(super) fn find_obstacle(cx: &Context, table: &Table, kinship: &Kinship, size
         return Some(Obstacle::Outdated(record.name().clone()));
     }
     let present = kinship.count_present(table);
-    (2 * present <= size).then_some(Obstacle::NoMajority { present, size })
+    (!is_majority(present, size)).then_some(Obstacle::NoMajority { present, size })
 }
 
 /// Whether the deletions take more than half of their room.

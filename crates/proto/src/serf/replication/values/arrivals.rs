@@ -11,7 +11,7 @@ const ARRIVALS_MAX: usize = 1024;
 
 /// The stamps of the latest entries, each with its time of arrival.
 #[derive(Debug, Default)]
-pub(super) struct Arrivals(VecDeque<(u64, Instant)>);
+pub(crate) struct Arrivals(VecDeque<(u64, Instant)>);
 
 impl Arrivals {
     pub(super) fn record(&mut self, now: Instant, entry: &Entry) {
@@ -22,7 +22,7 @@ impl Arrivals {
     }
 
     /// For how long this node has had an entry. One that it no longer remembers counts as old.
-    pub(super) fn age(&self, now: Instant, entry: &Entry) -> Duration {
+    pub(crate) fn age(&self, now: Instant, entry: &Entry) -> Duration {
         let arrival = self.0.iter().rev().find(|(stamp, _)| *stamp == entry.stamp);
         arrival.map_or(Duration::MAX, |(_, at)| now.since(*at))
     }

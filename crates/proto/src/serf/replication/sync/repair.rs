@@ -13,10 +13,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::serf::context::Context;
-use crate::serf::extension::Kind;
+use crate::serf::extension::{Header, Kind};
 use crate::serf::replication::index::{BUCKETS, Index, Span, bucket_of};
-use crate::serf::replication::messages::{encode, encode_pull};
-use crate::serf::replication::sets::Set;
+use crate::serf::replication::messages::{Digests, encode, encode_pull};
+use crate::serf::replication::set::Set;
 use crate::serf::replication::store::COMPARED_MAX;
 use crate::swim::{Backoff, Instant, Name, Peer};
 
@@ -69,32 +69,43 @@ struct Repair {
 
 /// The peer of a repair.
 #[derive(Debug, Clone)]
-pub(super) struct Source {
-    pub(super) peer: Peer,
+pub(crate) struct Source {
+    pub(crate) peer: Peer,
     /// Whether it had not caught up itself when the repair began.
-    pub(super) is_behind: bool,
+    pub(crate) is_behind: bool,
     /// If it is behind: the size of the cluster that it knows of. `None` if it has not said so yet.
-    pub(super) size: Option<usize>,
+    pub(crate) size: Option<usize>,
     /// Its floor, if this node takes that over. Else 0.
-    pub(super) new_floor: u64,
+    pub(crate) new_floor: u64,
     /// If it is behind: whether it has all values that its cluster had at some time.
-    pub(super) has_copy: bool,
+    pub(crate) has_copy: bool,
 }
 
 impl Source {
     /// A peer whose entries are welcome, but prove nothing about the cluster.
-    pub(super) fn unproven(peer: Peer) -> Self {
+    pub(crate) fn unproven(peer: Peer) -> Self {
         Self { peer, is_behind: true, size: None, new_floor: 0, has_copy: false }
+    }
+
+    /// What the digests of a peer prove about the values, to a node with this floor.
+    pub(crate) fn of_values(peer: Peer, header: &Header<'_>, digests: &Digests, floor: u64) -> Self {
+        // A peer that lacks values below its floor would make this node drop them.
+        let new_floor = if header.floor > floor && !digests.is_partial { header.floor } else { 0 };
+        // A peer with a lower floor has missed what this node has forgotten, and this node refuses its old keys.
+        let is_behind = digests.is_behind(Set::Values) || header.floor < floor;
+        let is_counting = digests.is_behind(Set::Values) && digests.date != 0 && digests.size == 0;
+        let size = (!is_counting).then_some(digests.size as usize);
+        Self { peer, is_behind, size, new_floor, has_copy: digests.has_copy && header.floor >= floor }
     }
 }
 
 /// A repair that has compared all buckets.
 #[derive(Debug)]
-pub(super) struct Completed {
-    pub(super) source: Source,
-    pub(super) has_news: bool,
+pub(crate) struct Completed {
+    pub(crate) source: Source,
+    pub(crate) has_news: bool,
     /// The keys that were below the new floor, and that the source lacks.
-    pub(super) unknown: BTreeSet<Name>,
+    pub(crate) unknown: BTreeSet<Name>,
 }
 
 impl Repairs {

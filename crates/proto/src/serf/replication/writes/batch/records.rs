@@ -3,9 +3,11 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::{Batch, Sequel};
+use super::Batch;
 use crate::serf::context::Context;
-use crate::serf::replication::sets::{Set, Sets, admits_value};
+use crate::serf::replication::accepted::Sequel;
+use crate::serf::replication::sets::Sets;
+use crate::serf::replication::values::entries::admits_value;
 use crate::serf::state::entry::Entry;
 use crate::serf::state::write::{Operation, RecordStage, RecordWrite};
 use crate::serf::trust::record::Content;
@@ -80,5 +82,5 @@ fn find_invalidated(verifier: &Verifier, sets: &Sets, write: &RecordWrite, conte
             && !admits_value(&after, is_strict, entry)
             && admits_value(&write.before, verifier.is_enforcing(), entry)
     };
-    sets.store(Set::Values).with_prefix(b"").filter(is_invalidated).cloned().collect()
+    sets.values.store().with_prefix(b"").filter(is_invalidated).cloned().collect()
 }

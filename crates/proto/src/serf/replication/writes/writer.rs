@@ -10,16 +10,16 @@ use crate::serf::command::Failure;
 use crate::serf::context::Context;
 use crate::serf::event::Event;
 use crate::serf::extension::Kind;
-use crate::serf::replication::batch::{Batch, Stamping};
 use crate::serf::replication::index::bucket_of;
 use crate::serf::replication::messages::{Copied, encode};
-use crate::serf::replication::sets::{Set, Sets};
-use crate::serf::replication::storage::{Standing, Storage};
+use crate::serf::replication::set::Set;
+use crate::serf::replication::sets::Sets;
 use crate::serf::replication::store::Store;
-use crate::serf::state::Stored;
-use crate::serf::state::Write;
+use crate::serf::replication::writes::batch::{Batch, Stamping};
+use crate::serf::replication::writes::storage::{Standing, Storage};
 use crate::serf::state::entry::{Entry, position};
 use crate::serf::state::error::StateError;
+use crate::serf::state::{Stored, Write};
 use crate::swim::{CommandId, Instant, Name, Peer};
 
 /// Most confirmations of copies that wait for the disk. A writer asks another member if one is dropped.
@@ -29,7 +29,7 @@ const BATCH_PAUSE: Duration = Duration::from_micros(100);
 
 /// The writes that are not in effect yet.
 #[derive(Debug)]
-pub(super) struct Writer {
+pub(crate) struct Writer {
     /// `None` without a disk.
     storage: Option<Storage>,
     waiting: VecDeque<(CommandId, Write)>,
@@ -40,69 +40,71 @@ pub(super) struct Writer {
 
 /// The reply to a peer that waits for the copy of an entry.
 #[derive(Debug)]
-pub(super) struct Confirmation {
-    pub(super) to: Peer,
-    pub(super) id: u64,
-    pub(super) key: Name,
-    pub(super) wants_stream: bool,
+pub(crate) struct Confirmation {
+    pub(crate) to: Peer,
+    pub(crate) id: u64,
+    pub(crate) key: Name,
+    pub(crate) wants_stream: bool,
     /// The stamp up to which this node takes no unknown key.
-    pub(super) floor: u64,
+    pub(crate) floor: u64,
 }
 
 impl Writer {
-    pub(super) fn new(storage: Option<Storage>) -> Self {
+    pub(crate) fn new(storage: Option<Storage>) -> Self {
         Self { storage, waiting: VecDeque::new(), storing: None, confirmations: Vec::new() }
     }
 
-    pub(super) fn has_disk(&self) -> bool {
+    pub(crate) fn has_disk(&self) -> bool {
         self.storage.is_some()
     }
 
     /// The number of writes that wait for the next batch.
-    pub(super) fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    pub(super) fn push(&mut self, id: CommandId, write: Write) {
+    pub(crate) fn push(&mut self, id: CommandId, write: Write) {
         self.waiting.push_back((id, write));
     }
 
     /// Whether all writes of this node are in effect, or have failed.
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.storing.as_ref().is_none_or(|batch| batch.writes.is_empty())
     }
 
     /// Whether the driver is storing a write of this node to a shared value.
-    pub(super) fn is_storing_value(&self, key: &Name) -> bool {
+    pub(crate) fn is_storing_value(&self, key: &Name) -> bool {
         self.storing.as_ref().is_some_and(|batch| batch.values.contains_key(key))
     }
 
     /// Whether the disk may lack entries of peers.
-    pub(super) fn is_storing(&self) -> bool {
+    pub(crate) fn is_storing(&self) -> bool {
         self.storage.as_ref().is_some_and(|storage| storage.lacking().next().is_some())
     }
 
     /// Records that the entry of a peer has replaced the one of this key.
-    pub(super) fn mark_dirty(&mut self, now: Instant, key: Name, old: Option<Entry>) {
+    pub(crate) fn mark_dirty(&mut self, now: Instant, key: Name, old: Option<Entry>) {
         if let Some(storage) = &mut self.storage {
             storage.mark_dirty(now, key, old);
         }
     }
 
     /// Records that the node has a new record.
-    pub(super) fn mark_records(&mut self, now: Instant) {
+    pub(crate) fn mark_records(&mut self, now: Instant) {
         if let Some(storage) = &mut self.storage {
             storage.mark_records(now);
         }
     }
 
-    /// Records that the node has removed entries. Returns false if there is no disk that saves the dropped values.
-    pub(super) fn record_removal(&mut self, now: Instant, dropped: Vec<Entry>) -> bool {
-        self.storage.as_mut().map(|storage| storage.record_removal(now, dropped)).is_some()
+    /// Records that the node has removed entries. The disk saves the dropped values.
+    pub(crate) fn record_removal(&mut self, now: Instant, dropped: Vec<Entry>) {
+        if let Some(storage) = &mut self.storage {
+            storage.record_removal(now, dropped);
+        }
     }
 
     /// Returns the buckets with entries up to a stamp that the disk lacks, and stores them at once.
-    pub(super) fn hurry_unstored(&mut self, now: Instant, values: &Store, until: u64) -> Vec<u8> {
+    pub(crate) fn hurry_unstored(&mut self, now: Instant, values: &Store, until: u64) -> Vec<u8> {
         let Some(storage) = &mut self.storage else { return Vec::new() };
         let lacking = storage.lacking().filter_map(|key| values.get(key.as_bytes()));
         let buckets: BTreeSet<u8> = (lacking.filter(|entry| entry.stamp <= until))
@@ -115,7 +117,7 @@ impl Writer {
     }
 
     /// Confirms a copy, as soon as it is on the disk.
-    pub(super) fn confirm(&mut self, cx: &mut Context, sets: &Sets, confirmation: Confirmation) {
+    pub(crate) fn confirm(&mut self, cx: &mut Context, sets: &Sets, confirmation: Confirmation) {
         match &mut self.storage {
             Some(storage) if storage.lacks(&confirmation.key) => {
                 if self.confirmations.len() < CONFIRMATIONS_MAX {
@@ -127,17 +129,17 @@ impl Writer {
         }
     }
 
-    pub(super) fn due(&self) -> Option<Instant> {
+    pub(crate) fn due(&self) -> Option<Instant> {
         self.storage.as_ref()?.due()
     }
 
     /// When the writes continue that the last batch had no room for. The node handles other input before.
-    pub(super) fn next_batch(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn next_batch(&self, now: Instant) -> Option<Instant> {
         (!self.waiting.is_empty() && self.storing.is_none()).then(|| now + BATCH_PAUSE)
     }
 
     /// Checks the waiting writes, and requests a write to the disk if one is due. Returns the batch if it needs none.
-    pub(super) fn advance(
+    pub(crate) fn advance(
         &mut self,
         cx: &mut Context,
         sets: &Sets,
@@ -180,7 +182,7 @@ impl Writer {
     }
 
     /// Ends a write to the disk. Returns its batch if that is stored.
-    pub(super) fn end_write(
+    pub(crate) fn end_write(
         &mut self,
         cx: &mut Context,
         sets: &Sets,
@@ -208,7 +210,7 @@ impl Writer {
     }
 
     /// Requests a write of the entries of peers that are not stored yet, without waiting for a running one.
-    pub(super) fn request_last_write(&mut self, cx: &mut Context, sets: &Sets, standing: Standing) {
+    pub(crate) fn request_last_write(&mut self, cx: &mut Context, sets: &Sets, standing: Standing) {
         let Some(storage) = &mut self.storage else { return };
         let own: Vec<Entry> = self.storing.iter().flat_map(|batch| batch.values.values()).cloned().collect();
         if let Some(addition) = storage.last_write(sets, &own, standing) {
@@ -217,7 +219,7 @@ impl Writer {
     }
 
     /// Fails all writes that are not in effect.
-    pub(super) fn cancel(&mut self, cx: &mut Context) {
+    pub(crate) fn cancel(&mut self, cx: &mut Context) {
         let storing = self.storing.take().into_iter().flat_map(|batch| batch.writes).map(|write| write.id);
         for id in storing.chain(self.waiting.drain(..).map(|(id, _)| id)) {
             cx.fail(id, Failure::Shutdown);
@@ -228,8 +230,8 @@ impl Writer {
 impl Confirmation {
     /// A key without an entry is below the floor. The writer then stamps above that.
     fn send(self, cx: &mut Context, sets: &Sets) {
-        let (stamp, age) = match sets.store(Set::Values).get(self.key.as_bytes()) {
-            Some(entry) => (entry.stamp, sets.arrivals().age(cx.now(), entry)),
+        let (stamp, age) = match sets.values.store().get(self.key.as_bytes()) {
+            Some(entry) => (entry.stamp, sets.values.entries().arrivals().age(cx.now(), entry)),
             None => (self.floor.max(cx.values_header.floor).saturating_add(1), Duration::MAX),
         };
         let version = Copied { stamp, age: u64::try_from(age.as_micros()).unwrap_or(u64::MAX) };

@@ -12,9 +12,9 @@ use crate::serf::extension::{self, Kind};
 use crate::serf::member::Status;
 use crate::serf::members::table::Table;
 use crate::serf::replication::index::BUCKETS;
-use crate::serf::replication::kinship::Kinship;
 use crate::serf::replication::messages::{Question, encode};
-use crate::serf::replication::sets::Set;
+use crate::serf::replication::set::Set;
+use crate::serf::replication::values::kinship::Kinship;
 use crate::swim::{Instant, Name, Peer, TimeMap};
 
 /// The shortest time between two questions to one peer, whatever the probe timeout is.

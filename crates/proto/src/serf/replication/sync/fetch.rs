@@ -9,7 +9,8 @@ use crate::serf::extension;
 use crate::serf::members::table::Table;
 use crate::serf::replication::index::{BUCKETS, Span};
 use crate::serf::replication::messages::encode_pull;
-use crate::serf::replication::sets::{Set, Sets};
+use crate::serf::replication::set::Set;
+use crate::serf::replication::sets::Sets;
 use crate::serf::state::entry::position;
 use crate::swim::{Instant, Name};
 

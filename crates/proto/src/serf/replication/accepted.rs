@@ -1,0 +1,31 @@
+//! A write that has passed its checks, on its way from its batch to its copies.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::serf::state::entry::Entry;
+use crate::serf::state::write::{Operation, Repetition};
+use crate::swim::{CommandId, Name};
+
+/// A write that has passed its checks.
+#[derive(Debug)]
+pub(super) struct Accepted {
+    pub(super) id: CommandId,
+    /// The entry of a put or a delete.
+    pub(super) entry: Option<Entry>,
+    pub(super) copies: usize,
+    pub(super) timeout: Duration,
+    pub(super) repetition: Repetition,
+    pub(super) sequel: Sequel,
+}
+
+/// What follows when the batch of a write is in effect.
+#[derive(Debug)]
+pub(super) enum Sequel {
+    /// The write ends, when it has its copies.
+    Copies,
+    /// It continues in a later batch.
+    Rest(Operation),
+    /// Its record is in effect, and the values with these keys are written anew.
+    Rewritten(Vec<Name>),
+}

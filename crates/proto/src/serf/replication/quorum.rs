@@ -1,0 +1,17 @@
+//! The thresholds of votes.
+
+use core::cmp::Ordering;
+
+pub(super) fn compare_with_half(votes: usize, size: usize) -> Ordering {
+    (2 * votes).cmp(&size)
+}
+
+/// More than half. Two such groups always share a member.
+pub(super) fn is_majority(votes: usize, size: usize) -> bool {
+    compare_with_half(votes, size).is_gt()
+}
+
+/// Such a group shares a member with each majority.
+pub(super) fn is_at_least_half(votes: usize, size: usize) -> bool {
+    compare_with_half(votes, size).is_ge()
+}

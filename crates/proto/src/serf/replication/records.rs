@@ -1,0 +1,143 @@
+//! What the admin key has signed. Only a node with a credential has these records.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::mem;
+
+use crate::serf::context::Context;
+use crate::serf::members::table::Table;
+use crate::serf::replication::merge::{Merged, check_limits, refusal_for};
+use crate::serf::replication::store::Store;
+use crate::serf::state::Write;
+use crate::serf::state::entry::Entry;
+use crate::serf::state::limits::KEY_MAX;
+use crate::serf::state::write::Operation;
+use crate::serf::trust::record::{Content, RECORD_MAX};
+use crate::serf::trust::records::Need;
+use crate::serf::trust::{self, Right, TrustError};
+use crate::serf::verifier::{Verifier, check_record};
+use crate::swim::{Host, Name};
+
+/// The records as entries. The verifier has their content.
+#[derive(Debug, Default)]
+pub(super) struct RecordSet {
+    store: Store,
+    /// Whether a record has arrived since the other parts were last informed.
+    has_news: bool,
+    /// The live members whose repairs have had the records of another admin key.
+    foreign: BTreeSet<Name>,
+}
+
+/// What a new record means for the entries of the other sets.
+pub(super) struct Effect {
+    /// Those whose rights have changed.
+    pub(super) signers: Vec<u64>,
+    pub(super) is_floor: bool,
+    pub(super) is_invitation: bool,
+    pub(super) is_own_revocation: bool,
+}
+
+impl Effect {
+    pub(super) fn affects(&self, entry: &Entry) -> bool {
+        entry.proof.as_ref().is_some_and(|proof| self.signers.contains(&proof.signer()))
+    }
+}
+
+impl RecordSet {
+    pub(super) fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Checks the record of a peer. The set is never full, since only the admin key adds to it.
+    pub(super) fn admit(cx: &mut Context, source: &Host, entry: &Entry) -> Result<(), Merged> {
+        check_limits(cx, entry, entry.size() <= RECORD_MAX + KEY_MAX, false)?;
+        let now = cx.now();
+        let Some(verifier) = &mut cx.verifier else { return Ok(()) };
+        let result =
+            verifier.spend_budget(now, source, |verifier| check_record(verifier.credential(), entry));
+        result
+            .inspect_err(|error| cx.record_refusal("record", &[], error))
+            .map_err(|error| refusal_for(&error))
+    }
+
+    /// Stores a record that is verified and new.
+    pub(super) fn insert(&mut self, cx: &mut Context, entry: Entry) -> Option<Effect> {
+        let content = Content::read(entry.key.as_bytes(), entry.stamp, entry.value.as_deref());
+        self.store.insert(entry);
+        let (content, verifier) = (content?, cx.verifier.as_mut()?);
+        Some(Effect {
+            is_own_revocation: content == Content::Revocation(verifier.id()),
+            is_floor: matches!(content, Content::Floor(_)),
+            is_invitation: matches!(content, Content::Invitation(_)),
+            signers: verifier.records.apply(content),
+        })
+    }
+
+    pub(super) fn set_news(&mut self) {
+        self.has_news = true;
+    }
+
+    pub(super) fn take_news(&mut self) -> bool {
+        mem::take(&mut self.has_news)
+    }
+
+    pub(super) fn record_foreign_admin(&mut self, table: &Table, member: &[u8]) {
+        self.foreign.extend(table.get(member).map(|record| record.name().clone()));
+    }
+
+    pub(super) fn forget_foreign_admin(&mut self, member: &[u8]) {
+        self.foreign.remove(member);
+    }
+
+    pub(super) fn has_foreign_admin(&self, member: &[u8]) -> bool {
+        self.foreign.contains(member)
+    }
+
+    /// Checks a write against the role of this node.
+    pub(super) fn authorize_write(&self, cx: &mut Context, write: &Write) -> Result<(), TrustError> {
+        match &write.operation {
+            Operation::Value { key, .. } => {
+                cx.authorize_own("value", Need::Name(Right::Value, key.as_bytes()))
+            }
+            Operation::DeletePrefix(prefix) => {
+                cx.authorize_own("value", Need::Prefix(Right::Value, prefix.as_bytes()))
+            }
+            Operation::Record(write) => self.authorize_record(cx, &write.record),
+            Operation::Flush | Operation::MemberState(_) | Operation::Deletions(_) => Ok(()),
+        }
+    }
+
+    fn authorize_record(&self, cx: &Context, record: &trust::Record) -> Result<(), TrustError> {
+        let verifier = cx.verifier.as_ref().ok_or(TrustError::NoCredential)?;
+        let entry = Entry::of_record(record);
+        check_record(verifier.credential(), &entry)?;
+        verifier.authorize_own(Need::Admin)?;
+
+        if record.content() == Some(Content::Revocation(verifier.id())) {
+            return Err(TrustError::OwnInvitation);
+        }
+        match self.store.get(entry.key.as_bytes()) {
+            Some(stored) if stored.supersedes(&entry) => Err(TrustError::Outdated),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn status(&self, cx: &Context, verifier: &Verifier, invalid_values: usize) -> trust::Status {
+        let records = &verifier.records;
+        let roles = self.store.with_prefix(trust::record::ROLE_PREFIX.as_bytes());
+
+        trust::Status {
+            cluster: verifier.credential().cluster(),
+            is_audit: !verifier.is_enforcing(),
+            own: verifier.credential().invitation().clone(),
+            roles: records.roles.values().cloned().collect(),
+            invitations: records.invitations.values().cloned().collect(),
+            revoked: records.revoked.iter().copied().collect(),
+            collected_until: (records.floor > 0).then_some(records.floor),
+            invalid_values,
+            refusals: verifier.refusals(cx.now()),
+            digest: self.store.index().digest(),
+            role_stamp: roles.map(|record| record.stamp).max().unwrap_or_default(),
+        }
+    }
+}

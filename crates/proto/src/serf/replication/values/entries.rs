@@ -1,0 +1,229 @@
+//! The entries of the shared values, their former versions, and the rules by which they are admitted.
+
+use alloc::vec::Vec;
+use core::iter;
+use core::time::Duration;
+
+use crate::serf::context::Context;
+use crate::serf::event::Event;
+use crate::serf::replication::merge::{Claim, Merged, check_limits, check_proof};
+use crate::serf::replication::records::Effect;
+use crate::serf::replication::set::Set;
+use crate::serf::replication::store::Store;
+use crate::serf::replication::values::arrivals::Arrivals;
+use crate::serf::state::History;
+use crate::serf::state::entry::Entry;
+use crate::serf::state::limits::{
+    CEILING_FACTOR, DELETION_BYTES_MAX, DELETIONS_MAX, SHARED_BYTES_MAX, SHARED_KEYS_MAX, VALUE_MAX,
+};
+use crate::serf::state::member_state::check_key;
+use crate::serf::trust::TrustError;
+use crate::serf::trust::records::Records;
+use crate::swim::{Host, Instant, Name, TimeMap};
+
+/// How long an invalid value stays readable. The node that has added the record writes it anew meanwhile, so no watcher
+/// sees a change.
+const GRACE: Duration = Duration::from_secs(5 * 60);
+
+#[derive(Debug, Default)]
+pub(crate) struct Entries {
+    store: Store,
+    history: History,
+    arrivals: Arrivals,
+    /// The shared values that the records do not allow, by the time of their removal. They are readable, but hidden.
+    invalid: TimeMap<Name>,
+}
+
+impl Entries {
+    pub(super) fn store(&self) -> &Store {
+        &self.store
+    }
+
+    pub(crate) fn arrivals(&self) -> &Arrivals {
+        &self.arrivals
+    }
+
+    pub(crate) fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// The current entry of a key and its former versions, newest first.
+    pub(crate) fn versions(&self, key: &Name) -> impl Iterator<Item = &Entry> + use<'_> {
+        let current = self.store.get(key.as_bytes());
+        // A disk also keeps the version that an equal one has replaced.
+        let former =
+            self.history.of(key).skip_while(move |entry| current.is_some_and(|it| it.has_content_of(entry)));
+        current.into_iter().chain(former)
+    }
+
+    /// The deleted keys with a prefix whose last value is known: each deletion with that value.
+    pub(crate) fn deleted<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Entry, &'a Entry)> {
+        self.history.keys(prefix.as_bytes()).filter_map(|key| {
+            let mut versions = self.versions(key);
+            let deletion = versions.next().filter(|entry| entry.value.is_none())?;
+            Some((deletion, versions.find(|entry| entry.value.is_some())?))
+        })
+    }
+
+    /// The entry that another one of this key must supersede. An invalid value loses against each valid one.
+    pub(crate) fn rival(&self, key: &[u8]) -> Option<&Entry> {
+        self.store.get(key).filter(|_| self.invalid.get(key).is_none())
+    }
+
+    /// Merges an entry from the host `source`, which supersedes its [rival](Self::rival).
+    pub(super) fn merge(
+        &mut self,
+        cx: &mut Context,
+        source: &Host,
+        entry: &Entry,
+        stored: Option<&Entry>,
+    ) -> Result<(), Merged> {
+        check_limits(cx, entry, is_valid(entry), self.is_full(entry, stored))?;
+        let records = cx.verifier.as_ref().map(|verifier| &verifier.records);
+        if records.is_some_and(|records| entry.stamp <= records.floor) {
+            return Err(Merged::Refused);
+        }
+
+        let authorized = records.map(|records| authorize_value(records, entry));
+        let author = entry.author();
+        let claim =
+            authorized.map(|authorized| Claim { set: Set::Values, subject: "value", author, authorized });
+        let entry = check_proof(cx, source, entry.clone(), claim, self.rival(entry.key.as_bytes()))?;
+        self.insert_value(cx, entry);
+        Ok(())
+    }
+
+    fn is_full(&self, entry: &Entry, stored: Option<&Entry>) -> bool {
+        let before = self.store.usage();
+        let after = before.after(stored, Some(entry));
+        let exceeds = |before: usize, after: usize, max: usize| after > before.max(CEILING_FACTOR * max);
+        if entry.value.is_some() {
+            exceeds(before.keys, after.keys, SHARED_KEYS_MAX)
+                || exceeds(before.bytes, after.bytes, SHARED_BYTES_MAX)
+        } else {
+            stored.is_none()
+                && (exceeds(before.deletions, after.deletions, DELETIONS_MAX)
+                    || exceeds(before.deletion_bytes, after.deletion_bytes, DELETION_BYTES_MAX))
+        }
+    }
+
+    pub(super) fn insert_value(&mut self, cx: &mut Context, entry: Entry) {
+        self.arrivals.record(cx.now(), &entry);
+        let old = self.store.insert(entry.clone());
+        if cx.verifier.is_some() {
+            self.review_value(cx, &entry);
+        }
+        let has_changed =
+            old.as_ref().map_or_else(|| entry.value.is_some(), |old| !old.has_content_of(&entry));
+        if has_changed {
+            cx.outbox.push(Event::ValueChanged(entry.key));
+            if let Some(old) = old {
+                self.history.add(old);
+            }
+        }
+    }
+
+    /// Stores the shared values from the disk, without events. It hides those that the records do not allow.
+    pub(super) fn restore_values(&mut self, cx: &Context, history: Vec<Entry>, values: Vec<Entry>) {
+        for entry in history.into_iter().filter(is_valid) {
+            self.history.add(entry);
+        }
+        for entry in values.into_iter().filter(is_valid) {
+            if self.store.is_news(&entry)
+                && let Some(old) = self.store.insert(entry)
+            {
+                self.history.add(old);
+            }
+        }
+        if cx.verifier.is_some() {
+            self.review_values(cx, |_| true);
+        }
+    }
+
+    /// Removes the entries of these keys. Returns those that had a value.
+    pub(super) fn remove_values(&mut self, cx: &mut Context, keys: &[Name], date: u64) -> Vec<Entry> {
+        let mut dropped = Vec::new();
+        for key in keys {
+            let Some(entry) = self.store.remove(key) else { continue };
+            self.invalid.remove(key);
+            if entry.value.is_none() {
+                cx.stats.deletions_forgotten += 1;
+                if self.history.of(key).next().is_some() {
+                    self.history.add(entry);
+                }
+                continue;
+            }
+
+            cx.stats.values_dropped += 1;
+            cx.outbox.push(Event::ValueChanged(key.clone()));
+            self.history.add(entry.clone());
+            self.history.add(Entry::new(key.clone(), date, 0, None));
+            dropped.push(entry);
+        }
+        dropped
+    }
+
+    pub(super) fn follow_record(&mut self, cx: &Context, effect: &Effect) {
+        // No valid value has a signer that was unknown.
+        if effect.is_floor
+            || !(effect.signers.is_empty() || (effect.is_invitation && self.invalid.len() == 0))
+        {
+            self.review_values(cx, |entry| effect.is_floor || effect.affects(entry));
+        }
+    }
+
+    fn review_values(&mut self, cx: &Context, is_affected: impl Fn(&&Entry) -> bool) {
+        for entry in Vec::from_iter(self.store.with_prefix(b"").filter(is_affected).cloned()) {
+            self.review_value(cx, &entry);
+        }
+    }
+
+    /// Hides a stored value that the records do not allow, or shows one that they do.
+    fn review_value(&mut self, cx: &Context, entry: &Entry) {
+        let Some(verifier) = &cx.verifier else { return };
+
+        if admits_value(&verifier.records, verifier.is_enforcing(), entry) {
+            if self.invalid.remove(&entry.key).is_some() {
+                self.store.set_visible(&entry.key, true);
+            }
+        } else if self.store.set_visible(&entry.key, false) {
+            // No node writes a collected deletion anew.
+            let is_collected = entry.value.is_none() && entry.stamp <= verifier.records.floor;
+            let grace = if is_collected { Duration::ZERO } else { GRACE };
+            self.invalid.insert(entry.key.clone(), cx.now() + grace, ());
+        }
+    }
+
+    /// When the next invalid value is dropped.
+    pub(super) fn next_drop(&self) -> Option<Instant> {
+        self.invalid.first().map(|(due, _)| due)
+    }
+
+    /// The keys of the invalid values that are dropped until this time.
+    pub(super) fn take_invalid(&mut self, until: Option<Instant>) -> Vec<Name> {
+        let due = iter::from_fn(|| self.invalid.pop_if(|due| until.is_none_or(|until| due <= until)));
+        due.map(|(_, key, ())| key).collect()
+    }
+
+    /// The live values that a node with these records drops if it enforces roles.
+    pub(crate) fn count_invalid(&self, records: &Records) -> usize {
+        let live = self.store.with_prefix(b"").filter(|entry| entry.value.is_some());
+        live.filter(|entry| !admits_value(records, true, entry)).count()
+    }
+}
+
+/// Whether the key and the value of an entry are within their limits.
+fn is_valid(entry: &Entry) -> bool {
+    let has_valid_key = str::from_utf8(entry.key.as_bytes()).is_ok_and(|key| check_key(key).is_ok());
+    let has_attachment = entry.proof.as_ref().is_some_and(|proof| !proof.attachment().is_empty());
+    has_valid_key && entry.bytes().len() <= VALUE_MAX && !has_attachment
+}
+
+/// Whether a node with these records keeps a shared value whose signature, if it has one, is valid.
+pub(crate) fn admits_value(records: &Records, is_enforcing: bool, entry: &Entry) -> bool {
+    entry.stamp > records.floor && (!is_enforcing || authorize_value(records, entry).is_ok())
+}
+
+fn authorize_value(records: &Records, entry: &Entry) -> Result<(), TrustError> {
+    records.authorize_value(entry.proof.as_ref(), entry.key.as_bytes(), entry.author())
+}
