@@ -51,7 +51,7 @@ pub(crate) struct Absence {
     pub(crate) kind: AbsenceKind,
     /// When the member was lost, or when it left or was dismissed.
     pub(crate) since: Instant,
-    /// The Lamport time of the latest intent about the member, or 0.
+    /// The Lamport time of the latest intent about the member, or one at which it was still alive.
     pub(crate) ltime: u64,
     /// False if the member is known to exchange no values, like HashiCorp's agent.
     pub(crate) has_state: bool,
@@ -65,7 +65,12 @@ impl Absence {
         Self { kind, since, ltime: 0, has_state: true, addr }
     }
 
-    pub(crate) fn supersedes(&self, other: &Self) -> bool {
-        (self.ltime, self.kind) > (other.ltime, other.kind)
+    /// Combines two reports about one member. Only a leave or a dismissal is ordered by its Lamport time, because the
+    /// other kinds are stages of one absence.
+    pub(crate) fn merge(&self, other: &Self) -> Self {
+        let is_ordered = self.kind.max(other.kind) >= AbsenceKind::Dismissed;
+        let rank = |absence: &Self| (if is_ordered { absence.ltime } else { 0 }, absence.kind);
+        let winner = if rank(other) > rank(self) { other } else { self };
+        Self { ltime: self.ltime.max(other.ltime), ..winner.clone() }
     }
 }

@@ -433,7 +433,7 @@ impl Layer {
         self.replica.decide(&mut self.cx, self.members.table(), cluster, id, decision);
         if decision == Decision::Accept {
             self.recovery.accept(&mut self.cx);
-            self.roster.dismiss_all(self.cx.now(), self.members.time().saturating_sub(1));
+            self.roster.dismiss_all(self.cx.now(), self.members.time());
         }
     }
 

@@ -1,7 +1,12 @@
 //! The limit on how long a node waits for its cluster before it serves what it has.
 
+use core::time::Duration;
+
 use crate::serf::context::Context;
 use crate::swim::Instant;
+
+/// Peers get this much time to answer, even if their names expire sooner.
+const ANSWER_TIME: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Default)]
 pub(crate) struct Patience {
@@ -24,7 +29,7 @@ impl Patience {
 
     /// Whether the wait has lasted as long as an absent member counts.
     pub(crate) fn has_outlasted_roster(&self, cx: &Context) -> bool {
-        cx.is_due(self.since.map(|since| since + cx.config().reconnect_timeout))
+        cx.is_due(self.since.map(|since| since + cx.config().reconnect_timeout.max(ANSWER_TIME)))
     }
 
     /// Increases whenever a wait runs out, because that changes what watchers of the members may show.

@@ -32,6 +32,13 @@ impl Layer {
 
         match (change.kind, table.get(name.as_bytes())) {
             (MemberEventKind::Join, _) => {
+                if self
+                    .roster
+                    .get(name.as_bytes())
+                    .is_some_and(|absence| absence.kind == AbsenceKind::Expired)
+                {
+                    self.replica.expired_member_returned(&self.cx, table);
+                }
                 let is_listed = |name: &Name| table.get(name.as_bytes()).is_some();
                 self.roster.member_alive(&self.cx, &change.identity, is_listed);
             }
@@ -137,14 +144,28 @@ impl Layer {
             );
             self.cx.log(Severity::Warn, text);
         }
-        if !self.patience.is_over() {
-            return;
+        if self.patience.is_over() {
+            self.replica.serve_stale();
         }
 
-        self.replica.serve_stale();
+        // However long `stale_after` is, nobody waits for an empty roster.
+        let has_waited = self.patience.is_over() || self.patience.has_outlasted_roster(&self.cx);
+        if has_waited
+            && self.recovery.awaits_state(&self.cx, self.members.table())
+            && !self.recovery.is_alone()
+        {
+            self.go_on_if_last_member();
+        }
+    }
+
+    fn go_on_if_last_member(&mut self) {
         let knows_its_cluster =
             self.roster.has_former_peers() || self.roster.is_accepted() || self.replica.has_settled_disk();
         if knows_its_cluster && !self.roster.misses_members() {
+            let text = format_args!(
+                "all former members have left or expired: this node goes on as a cluster of one"
+            );
+            self.cx.log(Severity::Warn, text);
             self.recovery.stop_expecting_cluster();
             self.patience.advance(&self.cx, self.awaits_members() || self.awaits_values());
         }
@@ -155,7 +176,7 @@ impl Layer {
         let mut status = self.replica.status(&self.cx, table, self.cluster());
         if !status.is_confirmed {
             let holders = self.roster.absent().filter(|(_, absence)| absence.has_state);
-            let seeds = self.recovery.silent_seeds(table, &self.roster);
+            let seeds = self.recovery.sort_seeds(table, &self.roster).silent;
             let names = holders.map(|(name, _)| name.to_string());
             status.awaited = names.chain(seeds.iter().map(ToString::to_string)).take(AWAITED_MAX).collect();
         }

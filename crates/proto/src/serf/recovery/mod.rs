@@ -39,6 +39,13 @@ use crate::swim::{
     MemberList, Name, Occupant, Peer, Reason, SeedCommand, Severity, Step, Surroundings,
 };
 
+#[derive(Debug, Default)]
+pub(crate) struct SortedSeeds<'a> {
+    /// One address of each seed that has never answered, and that is no member either.
+    pub(crate) silent: Vec<&'a Address>,
+    answered: usize,
+}
+
 #[derive(Debug)]
 pub(crate) struct Recovery {
     contacts: Contacts,
@@ -92,13 +99,24 @@ impl Recovery {
         (expects_cluster || table.has_alive_peers(cx.name())) && !self.first_state.is_merged()
     }
 
-    /// One address of each seed that has never answered, and that is no member either.
-    pub(crate) fn silent_seeds(&self, table: &Table, roster: &Roster) -> Vec<&Address> {
-        let is_member = |addr: &Address| table.occupant(addr) != Occupant::None || roster.has_address(addr);
-        let seeds = self.contacts.fixed_seeds().into_iter();
-        let silent =
-            seeds.filter(|(addresses, has_answered)| !has_answered && !addresses.iter().any(is_member));
-        silent.filter_map(|(addresses, _)| addresses.first()).collect()
+    /// Sorts the seeds. A host name counts once, unless several members show that it stands for several machines.
+    pub(crate) fn sort_seeds(&self, table: &Table, roster: &Roster) -> SortedSeeds<'_> {
+        let is_member = |addr: &&Address| table.occupant(addr) != Occupant::None || roster.has_address(addr);
+        let is_ipv4 = |addr: &Address| addr.host.ip().is_some_and(|ip| ip.is_ipv4());
+
+        let mut seeds = SortedSeeds::default();
+        for (addresses, has_answered) in self.contacts.fixed_seeds() {
+            let (members, others): (Vec<_>, Vec<_>) = addresses.iter().partition(is_member);
+            seeds.answered += if has_answered { members.len().max(1) } else { 0 };
+            match members[..] {
+                [] if !has_answered => seeds.silent.extend(others.first()),
+                [member, _, ..] => {
+                    seeds.silent.extend(others.iter().filter(|it| is_ipv4(it) == is_ipv4(member)))
+                }
+                _ => {}
+            }
+        }
+        seeds
     }
 
     /// Counts the seeds. `None` while they are being tried.
@@ -109,8 +127,8 @@ impl Recovery {
             return None;
         }
 
-        let silent = self.silent_seeds(table, roster).len() + self.contacts.unresolved_lists();
-        let answered = self.contacts.fixed_seeds().values().filter(|has_answered| **has_answered).count();
+        let SortedSeeds { silent, answered } = self.sort_seeds(table, roster);
+        let silent = silent.len() + self.contacts.unresolved_lists();
         Some(Seeds { silent: silent.saturating_sub(roster.removed_strangers()), answered })
     }
 

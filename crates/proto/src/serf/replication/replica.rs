@@ -328,6 +328,10 @@ impl Replica {
         self.sets.values.member_left(cx, member);
     }
 
+    pub(crate) fn expired_member_returned(&mut self, cx: &Context, table: &Table) {
+        self.sets.values.expired_member_returned(cx, table);
+    }
+
     pub(crate) fn follow_roster(&mut self, cx: &Context, table: &Table, roster: &Roster) {
         self.sets.values.follow_roster(cx, table, roster);
     }

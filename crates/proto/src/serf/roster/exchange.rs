@@ -94,7 +94,9 @@ impl Roster {
 
         let is_same_cluster = theirs.cluster == own.cluster;
         if is_same_cluster && theirs.is_complete && !own.is_caught_up {
-            self.expire_unheard_except(&entries().map(|entry| entry.name).collect());
+            let counted =
+                entries().filter(|entry| AbsenceKind::parse(entry.kind).is_some_and(AbsenceKind::counts));
+            self.expire_unheard_except(&counted.map(|entry| entry.name).collect());
         }
         let knows_better = is_same_cluster && own.is_caught_up && !theirs.is_complete;
 
@@ -127,7 +129,8 @@ impl Roster {
 
     fn adopt(&mut self, cx: &Context, name: &Name, absence: Absence) {
         let known = self.entries.get(name);
-        let is_wanted = known.map_or(self.entries.len() < REPORTED_MAX, |known| absence.supersedes(known));
+        let absence = known.map_or_else(|| absence.clone(), |known| known.merge(&absence));
+        let is_wanted = known.map_or(self.entries.len() < REPORTED_MAX, |known| *known != absence);
         // Each node counts its own unnamed members.
         if !is_wanted || (name.as_bytes() == UNNAMED && absence.kind != AbsenceKind::Dismissed) {
             return;

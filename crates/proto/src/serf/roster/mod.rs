@@ -13,6 +13,7 @@ use core::mem;
 pub(crate) use self::exchange::Authority;
 use crate::serf::absence::{Absence, AbsenceKind, NAME_MAX, ROSTER_MAX};
 use crate::serf::context::Context;
+use crate::serf::lamport::TRUSTED_MAX;
 use crate::serf::mark;
 use crate::serf::members::table::Record;
 use crate::serf::snapshot::{BeforeLeave, Snapshot};
@@ -112,7 +113,11 @@ impl Roster {
         for (name, addr) in
             snapshot.known.iter().filter(|(name, addr)| is_peer(name) && !cx.is_our_address(addr))
         {
-            roster.set(name, Absence::new(AbsenceKind::Unheard, now, Some(addr.clone())));
+            // No leave from before that join may remove it.
+            let ltime =
+                snapshot.joined_at.get(name).map_or(0, |clock| clock.saturating_add(1).min(TRUSTED_MAX));
+            roster
+                .set(name, Absence { ltime, ..Absence::new(AbsenceKind::Unheard, now, Some(addr.clone())) });
         }
         for (name, stored) in snapshot.roster.iter().filter(|(name, _)| is_peer(name)) {
             roster.set(name, Absence { since: stored.since.min(now), ..stored.clone() });

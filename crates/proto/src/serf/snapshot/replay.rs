@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::{fmt, mem};
 
 use super::record::{Clock, LINE_MAX, LineError, Record};
-use crate::serf::absence::{Absence, ROSTER_MAX};
+use crate::serf::absence::{Absence, NAME_MAX, ROSTER_MAX};
 use crate::swim::{Address, Escaped, Name};
 
 /// Most bytes used for the members of a file. About half a million members fit, more than a cluster has.
@@ -26,6 +26,8 @@ const EXCERPT_MAX: usize = 80;
 pub struct Snapshot {
     /// The last known members, sorted by name. Usually includes the local node.
     pub known: Vec<(Name, Address)>,
+    /// The member clock at the line of each known member, unless that was 0.
+    pub(crate) joined_at: BTreeMap<Name, u64>,
     pub(crate) roster: BTreeMap<Name, Absence>,
     pub(crate) before_leave: BeforeLeave,
     /// The latest Lamport time of an intent, or 0.
@@ -149,6 +151,12 @@ impl Replay {
         let roster = &mut self.snapshot.roster;
         if let Record::Alive(name, _) = record {
             roster.remove(name);
+            if self.snapshot.member_clock > 0
+                && self.snapshot.joined_at.len() < ROSTER_MAX
+                && name.len() <= NAME_MAX
+            {
+                self.snapshot.joined_at.insert(name.into(), self.snapshot.member_clock);
+            }
         }
 
         match record {
@@ -166,6 +174,7 @@ impl Replay {
                 self.known.insert(name.into(), addr);
             }
             Record::NotAlive(name) => {
+                self.snapshot.joined_at.remove(name);
                 if self.known.remove(name).is_some() {
                     self.known_bytes -= name.len() + MEMBER_BYTES;
                 }
@@ -185,6 +194,7 @@ impl Replay {
                     self.snapshot.before_leave = BeforeLeave { members, roster };
                 }
 
+                self.snapshot.joined_at.clear();
                 self.known_bytes = 0;
                 self.snapshot.member_clock = 0;
                 self.snapshot.event_clock = 0;

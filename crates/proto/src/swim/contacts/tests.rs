@@ -7,7 +7,7 @@ use core::time::Duration;
 use super::calls::{Contacts, ROUND, Step};
 use super::contact::{ContactReason, HALF_LIFE, HALVINGS_MAX, SEED_PING_TIME};
 use super::list::{MEMBER_LEN_MAX, MEMBER_PINGS_MAX, MISSING_MAX};
-use super::roster::{MemberList, Occupant, Others, Surroundings};
+use super::surroundings::{MemberList, Occupant, Others, Surroundings};
 use crate::swim::exchange_error::ExchangeError;
 use crate::swim::fixtures::{address, identity};
 use crate::swim::identity::{Address, Name, Peer};

@@ -139,6 +139,51 @@ fn old_removal_does_not_hide_the_next_failure() {
 }
 
 #[test]
+fn old_leave_does_not_remove_a_member_that_has_rejoined() {
+    let sim = &mut cluster_of(3, config);
+    sim.command(2, |id| Command::Leave { id });
+    sim.run(15 * SECOND);
+    sim.kill(1);
+    reboot(sim, 2..3);
+    sim.join(2, 0);
+    sim.run(SECOND);
+
+    sim.kill(2);
+    reboot(sim, 0..2);
+
+    assert_eq!([0, 1].map(|at| absent(sim, at)), [["n0002"]; 2]);
+}
+
+#[test]
+fn larger_side_keeps_its_values_and_its_deletions_when_an_expired_node_returns() {
+    for deleter in [0, 2] {
+        let sim = &mut cluster_of(3, config);
+        sim.network.partitions.insert(2, 1);
+        put(sim, 0, "new", "v");
+        sim.run(2 * DAY);
+        write(sim, deleter, Write::delete("k")).unwrap();
+        assert!(sim.until(DAY, SECOND, |sim| status(sim, deleter).deletions == 0));
+
+        sim.network.heal();
+        await_agreement(sim, 60 * SECOND);
+
+        assert_eq!(value(sim, 2, "new"), Some("v"), "{deleter}");
+        assert_eq!(value(sim, 2, "k").is_none(), deleter == 0);
+    }
+}
+
+#[test]
+fn endless_wait_ends_with_the_last_name() {
+    let sim = &mut cluster_of(2, |at| Config { stale_after: Duration::MAX, ..config(at) });
+    sim.kill(1);
+    reboot(sim, 0..1);
+    sim.run(DAY / 2);
+    assert!(!node(sim, 0).serves_values());
+
+    assert!(sim.until(DAY, SECOND, is_at_rest));
+}
+
+#[test]
 fn old_disk_brings_no_expired_names_back() {
     let sim = &mut cluster_without(2..5);
     sim.run(2 * DAY);

@@ -71,6 +71,9 @@ fn two_new_nodes_wait_for_their_silent_seeds_until_an_operator_accepts() {
     for at in 3..5 {
         sim.add(newcomer(at)).unwrap();
         report_silent_seeds(sim, at, 0..3);
+        // One host name stands for all five machines.
+        let addresses = (0..5).map(|at| Sim::lan(at).gossip.advertise).collect();
+        sim.command(at, |_| Command::Seeds(1, SeedCommand::SameHost(addresses)));
     }
     sim.join(4, 3);
     sim.run(60 * SECOND);

@@ -287,7 +287,7 @@ impl Replica {
     fn end_repair(&mut self, cx: &mut Context, table: &Table, set: Set, completed: Option<Completed>) {
         let Some(Completed { source, has_news, unknown }) = completed else { return };
         if source.new_floor > self.sets.values.kinship().floor() {
-            let removal = self.sets.values.take_floor(cx, source.new_floor, unknown);
+            let removal = self.sets.values.take_peer_floor(cx, table, source.new_floor, unknown);
             self.store_removal(cx, removal);
         }
 

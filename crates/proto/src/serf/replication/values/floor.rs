@@ -10,6 +10,7 @@ use super::{Progress, Values};
 use crate::serf::context::Context;
 use crate::serf::members::table::Table;
 use crate::serf::replication::index::SETTLING;
+use crate::serf::replication::quorum::is_at_least_half;
 use crate::serf::replication::set::check_mark;
 use crate::serf::replication::values::kinship::DISCARDED;
 use crate::serf::replication::values::rounds::{
@@ -22,6 +23,9 @@ use crate::swim::{CommandId, Instant, LoggedName, Name, Severity};
 
 /// The pause between two looks for a round that is due.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time after the return of expired members in which this node takes their floor, even with the largest store.
+const REUNION_TIME: Duration = Duration::from_secs(10 * 60);
 
 /// Most names in a log line.
 const NAMES_MAX: usize = 16;
@@ -48,6 +52,14 @@ pub(super) struct Brought {
     keys: BTreeSet<Name>,
     at: Instant,
     date: u64,
+}
+
+/// The return of members that had expired. They may have raised a floor without this node.
+#[derive(Debug, Default)]
+pub(super) struct Reunion {
+    /// The live members on the side of this node, before the first one returned.
+    side: usize,
+    until: Instant,
 }
 
 /// Entries have been removed, so the disk must be written anew.
@@ -167,8 +179,39 @@ impl Values {
         })
     }
 
+    pub(crate) fn expired_member_returned(&mut self, cx: &Context, table: &Table) {
+        if cx.now() >= self.reunion.until {
+            self.reunion.side = self.kinship.count_present(table).saturating_sub(1);
+        }
+        self.reunion.until = cx.now() + REUNION_TIME;
+    }
+
+    /// After a further loss, this node may be on the smaller side of an ordinary partition.
+    pub(super) fn limit_reunion(&mut self, cx: &Context, table: &Table) {
+        if cx.now() < self.reunion.until {
+            self.reunion.side = self.reunion.side.min(self.kinship.count_present(table));
+        }
+    }
+
+    /// Takes the floor of a peer that lacks these keys. A few machines that have gone on alone must not erase what the
+    /// rest has written meanwhile, so the larger side keeps its values. The price is that the deletions of the few are lost.
+    pub(crate) fn take_peer_floor(
+        &mut self,
+        cx: &mut Context,
+        table: &Table,
+        floor: u64,
+        mut unknown: BTreeSet<Name>,
+    ) -> Removal {
+        let Reunion { side, until } = self.reunion;
+        if cx.now() < until && is_at_least_half(side, self.kinship.count_members(table)) {
+            unknown
+                .retain(|key| self.entries.store().get(key.as_bytes()).is_some_and(|it| it.value.is_none()));
+        }
+        self.take_floor(cx, floor, unknown)
+    }
+
     /// Raises the floor, and removes those of these keys that are below it.
-    pub(crate) fn take_floor(&mut self, cx: &mut Context, floor: u64, unknown: BTreeSet<Name>) -> Removal {
+    fn take_floor(&mut self, cx: &mut Context, floor: u64, unknown: BTreeSet<Name>) -> Removal {
         // The clock may have been wrong at that time, or may be now.
         let date = Instant::from_nanos(self.clocks.date(cx.now())) - cx.now().since(self.brought.at);
         if floor > date.as_nanos().min(self.brought.date) {

@@ -67,6 +67,7 @@ pub(super) struct Values {
     handover: Handover,
     rounds: Rounds,
     brought: floor::Brought,
+    reunion: floor::Reunion,
     reviews: floor::Reviews,
     /// Whether the disk is known to lack values. Even a node without a cluster then needs a peer or an operator.
     has_gaps: bool,
@@ -327,6 +328,7 @@ impl Values {
 
     pub(super) fn follow_roster(&mut self, cx: &Context, table: &Table, roster: &Roster) {
         self.kinship.follow_roster(roster);
+        self.limit_reunion(cx, table);
         self.table_version = None;
         self.follow_size(cx, table);
     }
