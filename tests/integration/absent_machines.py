@@ -282,6 +282,20 @@ def trust_collect_refuses_after_a_reboot_of_the_admin(cluster):
 
 
 @case
+def absent_member_is_revoked_after_reboots_but_no_other_is_locked_out(cluster):
+    cluster.has_roles = True
+    n1, n2, n3, n4, n5 = establish(cluster, 5)
+    kill(cluster, [n4, n5])
+    reboot_in_turn(cluster, [n1, n2, n3], [n1, n2, n3])
+    expect_refusal(n1, f"revoke {n5}", n4)
+
+    cluster.start([n4])
+    expect_serving([n1, n2, n3, n4])
+    n1.command(f"revoke {n5}")
+    expect([n1, n2, n3, n4], absent_members, set())
+
+
+@case
 def status_names_a_failed_member_after_a_reboot(cluster):
     n1, n2, n3 = establish(cluster, 3)
     kill(cluster, [n3])
@@ -337,6 +351,11 @@ def edge_box_keeps_its_file_if_its_peer_was_alive_when_it_stopped(cluster):
     expect_stale([box], [peer])
     assert box.dns("unknown.service.serf") == {"SERVFAIL"}, "an agent without peers cannot deny that a name exists"
     expect_to_stay(box, Machine.rendered, {VALUE, box.ip, peer.ip})
+
+    for path, status in {"web": 200, "web?tag=primary": 503, "unknown": 503}.items():
+        assert box.http("GET", f"/v1/services/{path}").status == status, path
+    write("value.j2", '{{ kv("k") }}')
+    assert box.attempt("render value.j2").stdout.strip() == "1"
 
     cluster.network.heal()
     expect_confirmed([box, peer])

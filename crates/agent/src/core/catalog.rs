@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serfdom::proto::serf::Readiness;
 use serfdom::{Condition, Member, Serf};
+use serfdom_client::remote::services::Selection;
 use tokio::sync::watch;
 use tokio::task::yield_now;
 
@@ -47,9 +48,10 @@ pub(crate) enum Incomplete {
 }
 
 impl Incomplete {
-    /// Fails if the absence of this service from the catalog proves nothing.
-    pub(crate) fn check_service(catalog: &Catalog, name: Option<&str>) -> Result<(), Self> {
-        if name.is_some_and(|name| catalog.may_lack_service(name)) { Err(Self::Services) } else { Ok(()) }
+    /// Fails if the catalog has no selected instance, and that proves nothing.
+    pub(crate) fn check_selection(catalog: &Catalog, selection: &Selection) -> Result<(), Self> {
+        let is_unknown = catalog.may_lack_service(selection.name.as_deref(), &selection.tags);
+        if is_unknown { Err(Self::Services) } else { Ok(()) }
     }
 
     fn check(reached: Readiness, wanted: Readiness) -> Result<(), Self> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use base64ct::{Base64, Encoding};
 use serfdom::proto::serf::trust::Record;
+use serfdom::proto::serf::trust::covers_name;
 use serfdom::proto::serf::{PROTOCOL_VERSION_MAX, Readiness};
 use serfdom::proto::wire::tags::encode_pairs;
 use serfdom::trust::{Right, Role, TrustError};
@@ -56,6 +57,18 @@ impl Core {
                 Some(Err(error)) => unverified.push(listed(Some(why_unverified(&error)))),
                 None => {}
             }
+        }
+
+        // Without the signed state of an absent member, only its name shows its invitation.
+        for name in unlisted_absent(&self.serf) {
+            let covering = status.invitations.iter().filter(|it| covers_name(&it.names, name.as_bytes()));
+            let invitation = covering.min_by_key(|invitation| invitation.names.ends_with('*'));
+            let member = document::Member {
+                name: lossy(name.as_bytes()),
+                status: Status::Failed.to_string(),
+                reason: invitation.is_none().then(|| "no valid invitation has its name".to_owned()),
+            };
+            invitation.map_or(&mut unverified, |it| verified.entry(it.id).or_default()).push(member);
         }
 
         let invitations = status.invitations.into_iter().map(|invitation| document::Invitation {

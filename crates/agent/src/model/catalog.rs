@@ -145,9 +145,15 @@ impl Catalog {
         self.is_complete() || (self.is_partial && self.nodes().any(|node| !node.services.is_empty()))
     }
 
-    /// Whether the agent cannot tell if a service exists.
-    pub(crate) fn may_lack_service(&self, name: &str) -> bool {
-        self.is_partial && !self.nodes().flat_map(Instance::all_of).any(|it| it.service.has_name(name))
+    /// Whether the agent cannot tell if there is an instance with this name and these tags.
+    pub(crate) fn may_lack_service(&self, name: Option<&str>, tags: &[String]) -> bool {
+        let is_selected = |service: &Service| {
+            name.is_none_or(|name| service.has_name(name)) && tags.iter().all(|tag| service.has_tag(tag))
+        };
+        let selects_all = name.is_none() && tags.is_empty();
+        self.is_partial
+            && !selects_all
+            && !self.nodes().flat_map(Instance::all_of).any(|it| is_selected(it.service))
     }
 
     /// The slots of [`Self::nodes`].

@@ -54,6 +54,7 @@ impl StateReader {
         let mut state = SharedState {
             announcements: Err(UNREQUESTED.into()),
             values: Err(UNREQUESTED.into()),
+            is_possibly_stale: false,
             locality: Arc::default(),
         };
 
@@ -66,6 +67,10 @@ impl StateReader {
         if template.may_use_values() {
             let copy = self.values.get_or_try_init(|| ValueCopy::start(&self.client)).await;
             state.values = or_unsupported(copy.map(|copy| copy.latest.borrow().clone()))?;
+        }
+        if template.uses_only_values() && state.values.is_ok() {
+            let status = values::status(&self.client).await.ok().flatten();
+            state.is_possibly_stale = status.is_some_and(|status| status.possibly_stale);
         }
         Ok(state)
     }
@@ -121,7 +126,7 @@ async fn locality(client: &Client) -> Result<Locality, CallError> {
     }
 }
 
-/// What the agent waits for. `None` if its values are confirmed, or it is of a version that does not report that.
+/// What the agent waits for. `None` if it serves its values, or it is of a version that does not report that.
 async fn unconfirmed(client: &Client) -> Result<Option<String>, CallError> {
     let stats = client.stats().await?;
     let reason = stats.get("serf").and_then(|section| section.get(UNCONFIRMED_KEY));

@@ -280,8 +280,13 @@ impl Template {
         self.source.as_ref().is_ok_and(|source| source.mentions("kv"))
     }
 
-    /// The file of such a template cannot lose a member.
-    fn uses_only_values(&self) -> bool {
+    /// Whether the result could lack members. A template that uses only values waits just for those.
+    #[doc(hidden)]
+    pub fn awaits_join(&self, cluster: &impl Cluster) -> bool {
+        cluster.awaits_join() && !(self.uses_only_values() && cluster.snapshot().has_stale_values())
+    }
+
+    pub(crate) fn uses_only_values(&self) -> bool {
         let may_use_members = self.source.as_ref().is_ok_and(|source| source.mentions("members"));
         self.may_use_values() && !may_use_members && !self.may_use_services()
     }
@@ -301,10 +306,7 @@ impl Template {
     async fn write(&self, cluster: &impl Cluster) -> Outcome {
         cluster.settled().await;
         // A missing file is created before the join, because its program may need it to start.
-        if cluster.awaits_join()
-            && !(self.uses_only_values() && cluster.snapshot().has_stale_values())
-            && self.with_target(|to| Ok(to.exists())).await?
-        {
+        if self.awaits_join(cluster) && self.with_target(|to| Ok(to.exists())).await? {
             return Err(TemplateError::AwaitsJoin);
         }
         let text = self.render(cluster).await?;

@@ -46,6 +46,8 @@ pub struct SharedState {
     /// By the name of the member.
     pub(crate) announcements: Result<BTreeMap<String, Announcement>, String>,
     pub(crate) values: Result<Arc<Texts>, String>,
+    /// Whether the agent has stopped waiting for its cluster. Only a template without members and services requests it.
+    pub(crate) is_possibly_stale: bool,
     pub(crate) locality: Arc<Locality>,
 }
 
@@ -59,6 +61,7 @@ impl Snapshot {
         let state = SharedState {
             announcements: Ok(BTreeMap::new()),
             values: Ok(Arc::default()),
+            is_possibly_stale: false,
             locality: Arc::default(),
         };
         Self::with_state(members, outages, Arc::new(state))
@@ -106,7 +109,11 @@ impl Snapshot {
 
     /// Whether the agent has stopped waiting for its cluster, and serves the values that it has.
     pub(super) fn has_stale_values(&self) -> bool {
-        self.catalog.is_partial() && matches!(self.values, Values::Node(_))
+        match &self.values {
+            Values::Node(_) => self.catalog.is_partial(),
+            Values::Copy(state) => state.is_possibly_stale && state.values.is_ok(),
+            Values::Unconfirmed(_) => false,
+        }
     }
 
     pub(super) fn local_name(&self) -> &str {

@@ -74,6 +74,15 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     if out.is_json || !text.is_empty() {
         out.report(text, &HistoryDocument::of(&history));
     }
+    if let Some(node) = node.filter(|_| history.current.is_none())
+        && absent_members(&agent).await.contains(&node.to_string())
+    {
+        let name = argument(&node.to_string(), "NODE").to_owned();
+        info::warn(&format!(
+            "{name} has not answered since this agent started, and the cluster still counts it as absent. If it is gone \
+             for good, run `serf force-leave {name}`"
+        ));
+    }
     if history.dropped > 0 {
         note(&format!(
             "older entries are missing. The agent has dropped {} of all members.",

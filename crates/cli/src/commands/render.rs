@@ -75,7 +75,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
     let (template, agent) = started?;
     if prints {
-        require_complete(&agent.catalog())?;
+        if template.awaits_join(&agent) {
+            require_complete(&agent.catalog())?;
+        }
         return template.render(&agent).await.map(|text| out.text(text)).map_err(failed("Error"));
     }
     let code = u8::from(flags.is_on("once"));

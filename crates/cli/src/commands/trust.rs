@@ -6,7 +6,6 @@ mod list;
 use serfdom::proto::serf::trust::{covers_name, covers_prefix};
 use serfdom::trust::{Right, Role};
 use serfdom_client::remote::trust::{Added, Member as Listed, Status};
-use serfdom_client::remote::values;
 use serfdom_client::remote::wire::name;
 
 use super::admin::{ADMIN_KEY, Admin, BIND, JOIN, call, print_signed, require_confirmation, require_force};
@@ -151,15 +150,8 @@ async fn collect(flags: &Flags, out: &mut Output) -> Result {
     let admin = Admin::connect(flags).await?;
     let Status { invitations, unverified, next_floor, .. } = &admin.status;
     let members = invitations.iter().flat_map(|invitation| &invitation.members).chain(unverified);
-    let mut failed: Vec<Listed> = members.filter(|member| member.status == "failed").cloned().collect();
-    // An error must not look like an empty roster.
-    let values = values::status(&admin.agent).await.map_err(|error| format!("Error: {error}"))?;
-    for name in values.unwrap_or_default().absent {
-        if failed.iter().all(|member| member.name != name) {
-            failed.push(Listed { name, ..Listed::default() });
-        }
-    }
-    require_force(flags, failed.iter(), "drops the old writes that only these failed members have")?;
+    let failed = members.filter(|member| member.status == "failed");
+    require_force(flags, failed, "drops the old writes that only these failed members have")?;
     if !admin.status.audit {
         let holders: Vec<Listed> = call(&admin.agent, name::TRUST_UNSIGNED, &()).await?;
         let harm = "may drop unsigned values. Run it on a member with 'trust_audit'. These members have some, or do not answer";

@@ -161,7 +161,7 @@ pub(super) async fn names_stored_key(cx: &Context, path: &str) -> bool {
 
 /// The key or prefix of a request. It may be empty.
 fn requested_key(cx: &Context, key: Option<Path<String>>) -> ApiResult<String> {
-    let key = cx.clean_key.clone().or(key.map(|Path(key)| key)).unwrap_or_default();
+    let key = cx.clean_key.clone().or_else(|| key.map(|Path(key)| key)).unwrap_or_default();
     if key.len() > KEY_MAX {
         return Err(state_error(StateError::KeyLength(key.len())));
     }

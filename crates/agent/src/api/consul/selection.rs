@@ -28,7 +28,7 @@ pub(super) struct Options {
     pub(super) near: Option<String>,
     /// The text of the expression. Its compiled form is too large to keep for each result.
     filter: String,
-    tags: Vec<String>,
+    pub(super) tags: Vec<String>,
     node_meta: Vec<(String, String)>,
     is_pretty: bool,
     has_errors: bool,

@@ -134,8 +134,10 @@ impl Route {
     /// Fails if a partial catalog would deny that a service or a node exists.
     fn check_known(&self, view: &View<'_>) -> Result<(), Incomplete> {
         match self {
-            Self::CatalogService(name) | Self::HealthService(name) | Self::HealthChecks(name) => {
-                Incomplete::check_service(view.catalog, Some(name))
+            Self::CatalogService(name) | Self::HealthService(name) | Self::HealthChecks(name)
+                if view.catalog.may_lack_service(Some(name), &view.options.tags) =>
+            {
+                Err(Incomplete::Services)
             }
             Self::CatalogNode(name) | Self::CatalogNodeServices(name) | Self::HealthNode(name)
                 if view.catalog.is_partial() && view.node(name).is_none() =>

@@ -48,7 +48,7 @@ pub(super) struct ServiceFilter {
     responses((status = 200, description = "The services, sorted by name.", body = [ServiceDocument])))]
 pub(super) async fn list_services(cx: Context, Query(filter): Query<ServiceFilter>) -> ApiResult {
     let selection = selection(None, filter.tag, filter.local)?;
-    let catalog = catalog_with_services(&cx, selection.name.as_deref()).await?;
+    let catalog = catalog_with_services(&cx, &selection).await?;
     cx.expensive_on_thread(move || Json(selected_services(&selection, &catalog))).await
 }
 
@@ -79,7 +79,7 @@ pub(super) async fn list_instances(
     Query(InstanceFilter { tag, available, local }): Query<InstanceFilter>,
 ) -> ApiResult {
     let selection = selection(Some(name), tag, local)?;
-    let catalog = catalog_with_services(&cx, selection.name.as_deref()).await?;
+    let catalog = catalog_with_services(&cx, &selection).await?;
     let errors = errors_for(&cx);
 
     let document = move || -> ApiResult<_> {
@@ -121,9 +121,8 @@ pub(super) async fn stream_service_changes(cx: Context, Query(filter): Query<Cha
     let catalog = live.current().await;
     let active = cx.slot.hold(Resource::EventStream).map_err(try_later)?;
 
-    let service = selection.name.clone();
-    let tracker = ChangeTracker::new(selection, errors_for(&cx));
-    let follower = Follower { live, next_change, tracker, service, is_synced: false };
+    let tracker = ChangeTracker::new(selection.clone(), errors_for(&cx));
+    let follower = Follower { live, next_change, tracker, selection, is_synced: false };
 
     // The status is 200 also while the agent starts or stops: an `EventSource` does not reconnect after another one.
     let first = if follower.can_follow(&catalog) {
@@ -141,15 +140,14 @@ struct Follower {
     /// Completes at the first change that the tracker may not have.
     next_change: BoxFuture<'static, Result<(), serfdom::Error>>,
     tracker: ChangeTracker,
-    /// `None` for all services.
-    service: Option<String>,
+    selection: Selection,
     /// Whether the stream has had a complete catalog.
     is_synced: bool,
 }
 
 impl Follower {
     fn can_follow(&self, catalog: &Catalog) -> bool {
-        catalog.serves_services() && Incomplete::check_service(catalog, self.service.as_deref()).is_ok()
+        catalog.serves_services() && Incomplete::check_selection(catalog, &self.selection).is_ok()
     }
 
     /// Waits for the next complete catalog. `None` when the node has shut down.
@@ -201,9 +199,9 @@ pub(super) fn selection(name: Option<String>, tags: Vec<String>, local: bool) ->
     Ok(selection)
 }
 
-pub(super) async fn catalog_with_services(client: &Client, name: Option<&str>) -> ApiResult<Arc<Catalog>> {
+pub(super) async fn catalog_with_services(client: &Client, selection: &Selection) -> ApiResult<Arc<Catalog>> {
     let catalog = client.core().catalog().with_services().await.map_err(try_later)?;
-    Incomplete::check_service(&catalog, name).map_err(try_later)?;
+    Incomplete::check_selection(&catalog, selection).map_err(try_later)?;
     Ok(catalog)
 }
 

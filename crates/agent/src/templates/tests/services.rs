@@ -39,6 +39,7 @@ impl Shop {
         values.insert("binary".into(), None);
         Self {
             state: SharedState {
+                is_possibly_stale: false,
                 announcements: list_announcements(&catalog),
                 values: Ok(Arc::new(values)),
                 locality: Arc::default(),
@@ -130,6 +131,7 @@ async fn missing_or_unprintable_data_fails_the_rendering() {
 #[tokio::test]
 async fn state_that_has_not_arrived_fails_only_the_templates_that_use_it() {
     let state = SharedState {
+        is_possibly_stale: false,
         announcements: Err("no services yet".into()),
         values: Err("no values yet".into()),
         locality: Arc::default(),

@@ -7,7 +7,7 @@ use serfdom_client::remote::values::{self, Status, describe_wait};
 
 use super::bulk::with_progress;
 use super::{call_failed, optional_argument, wrong_arguments};
-use crate::commands::{Result, connect, connect_to_read, counted, first_of};
+use crate::commands::{Result, absent_members, connect, connect_to_read, counted, first_of, info};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control};
 
@@ -40,7 +40,14 @@ pub(super) async fn status(flags: &Flags, out: &mut Output) -> Result {
 
 pub(super) async fn accept(flags: &Flags, out: &mut Output) -> Result {
     let agent = connect_without_arguments(flags).await?;
+    let absent = absent_members(&agent).await;
     values::accept(&agent).await.map_err(call_failed)?;
+    if !absent.is_empty() {
+        info::warn(&escape_control(format!(
+            "these absent members no longer count on any agent, so a key rotation may lock them out: {}",
+            first_of(&absent, NAMED_MAX)
+        )));
+    }
 
     out.report("The values of this agent now count as those of the cluster", &json!({"accepted": true}));
     Ok(())
@@ -117,8 +124,8 @@ pub(in crate::commands) fn problems(status: &Status) -> Vec<String> {
         };
         problems.push(format!(
             "the values are possibly stale, because the agent has not heard from {awaited}. This ends when most \
-             members are back, or after reconnect_timeout. If they are gone for good, run `serf force-leave NAME` for \
-             each, or `serf kv accept` once"
+             members are back, or after reconnect_timeout. If they are gone for good, run `serf kv accept` once, or \
+             `serf force-leave NAME` for each member"
         ));
     } else if !status.confirmed {
         let effect = if status.readable { "may be outdated" } else { "fail" };

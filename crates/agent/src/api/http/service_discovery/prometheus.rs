@@ -78,7 +78,7 @@ pub(in crate::api::http) async fn prometheus_targets(
         return Err(bad_request("an instance has its own port; remove 'port', or else 'service' and 'tag'"));
     }
 
-    let catalog = catalog_with_services(&cx, selection.name.as_deref()).await?;
+    let catalog = catalog_with_services(&cx, &selection).await?;
     cx.expensive_on_thread(move || instances(&catalog, &endpoints.selector, &selection, all)).await
 }
 

@@ -93,7 +93,7 @@ pub(in crate::api::http) async fn traefik_services(
     if selection.is_some() && (by.is_some() || port.is_some()) {
         return Err(bad_request("'by' and 'port' select members; remove them, or else 'service' and 'tag'"));
     }
-    let catalog = catalog_with_services(&cx, selection.as_ref().and_then(|it| it.name.as_deref())).await?;
+    let catalog = catalog_with_services(&cx, &selection.clone().unwrap_or_default()).await?;
 
     let build = move || {
         Json(match selection {

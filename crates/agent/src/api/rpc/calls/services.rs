@@ -18,19 +18,18 @@ use crate::model::selection::{
 use crate::templates::list_announcements;
 
 pub(super) async fn list(core: &Core, selection: Selection) -> Outcome {
-    read(core, selection.name.clone(), move |catalog| Ok(encode(&selected_services(&selection, catalog))))
-        .await
+    read(core, selection.clone(), move |catalog| Ok(encode(&selected_services(&selection, catalog)))).await
 }
 
 pub(super) async fn instances(core: &Core, selection: Selection) -> Outcome {
-    read(core, selection.name.clone(), move |catalog| {
+    read(core, selection.clone(), move |catalog| {
         Ok(encode(&selected_instances(&selection, catalog, Errors::Included)))
     })
     .await
 }
 
 pub(super) async fn find(core: &Core, selection: Selection) -> Outcome {
-    read(core, selection.name.clone(), move |catalog| {
+    read(core, selection.clone(), move |catalog| {
         require_known(&selection, catalog)?;
         Ok(encode(&selected_instances(&selection, catalog, Errors::Included)))
     })
@@ -38,11 +37,11 @@ pub(super) async fn find(core: &Core, selection: Selection) -> Outcome {
 }
 
 pub(super) async fn groups(core: &Core, selection: Selection) -> Outcome {
-    read(core, selection.name.clone(), move |catalog| Ok(encode(&selected_groups(&selection, catalog)))).await
+    read(core, selection.clone(), move |catalog| Ok(encode(&selected_groups(&selection, catalog)))).await
 }
 
 pub(super) async fn announced_instances(core: &Core) -> Outcome {
-    read(core, None, |catalog| {
+    read(core, Selection::default(), |catalog| {
         let names = AnnouncedNames::of(catalog);
         let instances = catalog.instances(|_, service| names.includes(service));
         Ok(encode(&Vec::from_iter(instances.iter().map(instance_document))))
@@ -50,17 +49,17 @@ pub(super) async fn announced_instances(core: &Core) -> Outcome {
     .await
 }
 
-/// Builds a document about one service or all. That takes long in a large cluster, so another thread does it.
+/// Builds a document about the selected services. That takes long in a large cluster, so another thread does it.
 async fn read(
     core: &Core,
-    service: Option<String>,
+    selection: Selection,
     build: impl FnOnce(&Catalog) -> Outcome + Send + 'static,
 ) -> Outcome {
     /// One document at a time limits the threads and the memory.
     static BUILDING: Mutex<()> = Mutex::const_new(());
 
     let catalog = core.catalog().with_services().await.map_err(CallFailure::IncompleteServices)?;
-    Incomplete::check_service(&catalog, service.as_deref()).map_err(CallFailure::IncompleteServices)?;
+    Incomplete::check_selection(&catalog, &selection).map_err(CallFailure::IncompleteServices)?;
 
     let _building = BUILDING.lock().await;
     spawn_blocking(move || build(&catalog)).await?
