@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Fails if the product has lost or changed a part of a released interface. See docs/compatibility.md."""
+"""Fails if the product has lost or changed a part of a released interface. See docs/reference/compatibility.md."""
 
 import argparse
 import hashlib
@@ -94,7 +94,7 @@ def main() -> int:
     summary = f"{arguments.part}: {total - len(breaks)} of {total} facts of the releases {' and '.join(RELEASES)} hold"
     print(*breaks, summary, sep="\n")
     if breaks:
-        print("Restore the lines with '-', and deprecate what is replaced. See docs/compatibility.md.")
+        print("Restore the lines with '-', and deprecate what is replaced. See docs/reference/compatibility.md.")
     return 1 if breaks else 0
 
 

@@ -156,7 +156,7 @@ def isolated(serf):
 
     # `paste` removes Caddy's retries, which would hide a stopped server.
     paste("/etc/caddy/Caddyfile", ":8003", ":80")
-    as_printed("3 s are enough for\n[Caddy]")
+    as_printed("3 seconds are enough for Caddy")
     paste_deploy(pause=3)
     run("umask 077; serf keygen > /etc/serf/key")
     start("lb", "serf agent -node=lb -bind=10.0.0.100 -encrypt-file=/etc/serf/key -dns-addr=:8600")

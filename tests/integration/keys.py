@@ -369,7 +369,7 @@ def check_firewall(cluster):
     cluster.await_service([*cluster.members[:3], outcast, theirs])
     assert "n5: can receive a key only through gossip" in finish(cluster.rotate(), code=1)
 
-    manual = (Path(__file__).resolve().parents[2] / "docs/security.md").read_text()
+    manual = (Path(__file__).resolve().parents[2] / "docs/reference/security.md").read_text()
     rules = [line.replace("10.0.0.3", outcast.ip) for line in manual.splitlines() if line.strip().startswith("nft add")]
     for member, rule in itertools.product(cluster.members, rules):
         run(f"ip netns exec {member.name} {rule}")

@@ -171,7 +171,7 @@ pub use serfdom_proto as proto;
 /// The chapters of the library's manual.
 ///
 /// They explain what spans several items. Paths that begin with `docs/` or `benches/` are pages of the repository.
-/// `docs/concepts.md` has the ideas that the library shares with the agent.
+/// `docs/how-it-works.md` has the ideas that the library shares with the agent.
 #[cfg(doc)]
 // The chapters also link to items of optional features.
 #[cfg_attr(

@@ -11,7 +11,7 @@ from harness import HTTP, TIMEOUT, start, until
 from .agents import CLEANUP, Agent, example
 from .browser import PROXY_HOST
 
-BLOCK = example("web-page.md", "nginx")
+BLOCK = example("reference/web-ui.md", "nginx")
 ODD_KEY = "x/../../../../y//z +%"
 
 

@@ -24,7 +24,7 @@ def applications_follow_changes_through_restarts(page):
     seed.put("flags/a", b"on")
     agent = Agent("app-1", retry_join=[seed.ip], retry_interval="1s")
 
-    Path("watch.py").write_text(example("http-api.md", "python").replace("127.0.0.1", agent.ip))
+    Path("watch.py").write_text(example("reference/http-api.md", "python").replace("127.0.0.1", agent.ip))
     CLEANUP.callback(CLEANUP.enter_context(start("watch", f"{sys.executable} -u watch.py")).kill)
     page.open(agent)
     page.script(FOLLOW, ["v1/kv-changes?prefix=flags/", "v1/service-changes"])

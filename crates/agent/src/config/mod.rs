@@ -2,7 +2,7 @@
 //!
 //! [`load`] does all of it, for a start, a reload and `serf agent -check-config`. It takes the [`Sources`],
 //! and returns the [`Config`] with all errors and warnings as [`Diagnostic`]s. An agent starts only without
-//! errors. `docs/configuration.md` in the repository describes the keys.
+//! errors. `docs/reference/configuration.md` in the repository describes the keys.
 
 pub mod address;
 mod certificate;

@@ -5,7 +5,7 @@ use serfdom::settings_table::{GROUPS, Group, Owner, Row, ValueType};
 use super::profile::Profile;
 
 /// The page with the tables.
-const PAGE: &str = "docs/configuration.md";
+const PAGE: &str = "docs/reference/configuration.md";
 const UPDATE: &str = "WRITE_DOCS=1 cargo test -p serfdom-agent --lib reference";
 
 /// The table of a group, in Markdown. The keys in `gossip` have no column for the reload, which applies none of them.

@@ -16,7 +16,7 @@ use crate::templates::TemplateSettings;
 
 /// The values of the agent's main settings. For those of the node, see [`serfdom::Settings::keys`].
 ///
-/// The key of a field is its name, unless stated otherwise. `docs/configuration.md` in the repository describes
+/// The key of a field is its name, unless stated otherwise. `docs/reference/configuration.md` in the repository describes
 /// each key, with its default.
 ///
 /// An empty text and zero mean that a setting is not set. [`load`](super::load) replaces such a value with the

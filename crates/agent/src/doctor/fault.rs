@@ -1,4 +1,4 @@
-//! The faults that `serf doctor` tells apart, with their texts. `docs/troubleshooting.md` lists the codes.
+//! The faults that `serf doctor` tells apart, with their texts. `docs/reference/diagnostics.md` lists the codes.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `history.log`: a header, and then one entry in each line. `docs/troubleshooting.md` describes the format.
+//! `history.log`: a header, and then one entry in each line. `README.md` describes the format.
 //!
 //! Reading changes nothing, because it precedes the lock of the data directory. Only the agent's user can read the
 //! file: the output of checks may have secrets.

@@ -114,8 +114,9 @@ fn incomplete_catalog_gives_no_series_of_services() {
 fn metrics_in_the_documentation_and_the_rules_exist() {
     let read =
         |file| std::fs::read_to_string(format!("{}/../../{file}", env!("CARGO_MANIFEST_DIR"))).expect(file);
-    let docs =
-        ["docs/metrics.md", "docs/guides/alerts.md", "deploy/prometheus/serf.rules.yml"].map(read).concat();
+    let docs = ["docs/reference/metrics.md", "docs/guides/alerts.md", "deploy/prometheus/serf.rules.yml"]
+        .map(read)
+        .concat();
     let page = prometheus::page(&full_reading(), &ClusterView::default());
     let words = docs.split(|c: char| !c.is_ascii_lowercase() && c != '_');
     for word in words.filter(|word| word.starts_with("serf_") && *word != "serf_") {

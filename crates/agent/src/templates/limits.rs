@@ -1,4 +1,4 @@
-//! The limits of one rendering. `docs/limits.md` states each of them.
+//! The limits of one rendering. `docs/reference/limits.md` states each of them.
 
 use std::io::{self, Write};
 

@@ -4,7 +4,7 @@
 //! [`crate::swim::Machine`].
 //!
 //! The gossip layer detects failures. The driver resolves names and accesses files. Behaviour and defaults
-//! are those of HashiCorp's Serf; `docs/coming-from-hashicorp-serf.md` lists the differences.
+//! are those of HashiCorp's Serf; `docs/reference/hashicorp-serf.md` lists the differences.
 //!
 //! # Structure
 //!

@@ -259,7 +259,7 @@ impl Config {
     }
 
     /// For nodes in one rack: detects failures within a second, with ten probes per second. A node that
-    /// pauses for as long is declared dead, too. See `docs/measurements.md` for the costs.
+    /// pauses for as long is declared dead, too. See `docs/reference/measurements.md` for the costs.
     pub fn fast(name: Name, advertise: Address) -> Self {
         Self {
             stream_timeout: Duration::from_secs(2),

@@ -1,4 +1,4 @@
-//! Settings from files in the agent's format and from the environment. `docs/configuration.md` describes the keys.
+//! Settings from files in the agent's format and from the environment. `docs/reference/configuration.md` describes the keys.
 
 mod environment;
 mod error;

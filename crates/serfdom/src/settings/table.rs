@@ -1,6 +1,6 @@
 //! The table of all settings of the node and of the agent: one row for each key.
 //!
-//! Files, variables, the flags of `serf agent`, `-check-config`, the reload and the tables in `docs/configuration.md`
+//! Files, variables, the flags of `serf agent`, `-check-config`, the reload and the tables in `docs/reference/configuration.md`
 //! all follow these rows. The agent's rows are here because the library accepts the agent's files, but no unknown key.
 
 use std::time::Duration;
@@ -122,14 +122,14 @@ pub static GROUPS: &[Group] = &[
     ] },
     Group { title: "Sites", rows: &[
         node("site", Text("string", |c, name| assign(&mut c.site, Some(name.into()))),
-            "[site](sites.md) of this node, such as a datacenter; it becomes the tag `site`")
+            "[site](../guides/two-sites.md) of this node, such as a datacenter; it becomes the tag `site`")
             .owner(Owner::Both)
             .flag("site", "NAME", "Place this node in this site, such as a datacenter or a region."),
         node("zone", Text("string", |c, name| assign(&mut c.zone, Some(name.into()))),
             "zone of this node within its site; it becomes the tag `zone`")
             .owner(Owner::Both)
             .flag("zone", "NAME", "Place this node in this zone of its site. Needs -site."),
-        agent("site_failover", Type::List, "sites that [local answers](sites.md#local-answers) add, in this order")
+        agent("site_failover", Type::List, "sites that [local answers](discovery.md#local-answers) add, in this order")
             .reloads()
             .flag("site-failover", "NAME", "Add this site to local answers if the sites before it have too few \
                 instances. Needs -site."),
@@ -232,11 +232,11 @@ pub static GROUPS: &[Group] = &[
                 rejoins its cluster and delivers no event twice. Default: a file in -data-dir."),
     ] },
     Group { title: "Services and discovery", rows: &[
-        agent("services", Type::Services, "[services](services.md) of this node, each with its own checks")
+        agent("services", Type::Services, "[services](../services.md) of this node, each with its own checks")
             .reloads(),
         agent("checks", Type::Checks, "[checks](services.md#checks) of the node, which affect all its services")
             .reloads(),
-        agent("templates", Type::Templates, "[templates](templates.md) for files that follow the cluster")
+        agent("templates", Type::Templates, "[templates](../templates.md) for files that follow the cluster")
             .reloads(),
         agent("dns_addr", Type::Text, "address of the [DNS server](discovery.md#dns); disabled if not set")
             .flag("dns-addr", "HOST:PORT", "Answer DNS queries for names such as web.service.serf on this \
@@ -263,7 +263,7 @@ pub static GROUPS: &[Group] = &[
     ] },
     Group { title: "Events and queries", rows: &[
         agent("event_handlers", Type::Handlers,
-            "commands to run for events; see [event handlers](event-handlers.md)").reloads()
+            "commands to run for events; see [event handlers](../event-handlers.md)").reloads()
             .flag("event-handler", "HANDLER", "Run this event handler; see above."),
         agent("event_handler_timeout", Type::Duration, "the agent kills an event handler after this time")
             .reloads(),
@@ -294,11 +294,11 @@ pub static GROUPS: &[Group] = &[
         node("reconnect_interval", Time(Duration::ZERO, Duration::MAX, |c| &mut c.reconnect_interval),
             "time between attempts to reach a failed member"),
         node("reconnect_timeout", Time(Duration::ZERO, Duration::MAX, |c| &mut c.reconnect_timeout),
-            "how long failed members stay listed; see [Partitions](failures.md#partitions)"),
+            "how long failed members stay listed; see [Partitions](../failures.md#the-network-splits)"),
         node("tombstone_timeout", Time(Duration::ZERO, Duration::MAX, |c| &mut c.tombstone_timeout),
             "how long members that left stay listed"),
         node("deletion_retention", Time(ms(1000), YEAR, |c| &mut c.deletion_retention),
-            "least time for which the deletion of a [shared value](values.md) is remembered").strict(),
+            "least time for which the deletion of a [shared value](../values.md) is remembered").strict(),
     ] },
     Group { title: "Log and metrics", rows: &[
         agent("log_level", Type::Text, "lowest level to print: `trace`, `debug`, `info`, `warn`, `err`")
@@ -392,7 +392,7 @@ pub static GROUPS: &[Group] = &[
             "largest datagram in bytes; raise it only in networks with jumbo frames"),
         node("gossip.compression", List("list of lzw, lz4, snappy, zstd, brotli",
             |c, names| assign(&mut c.gossip.algorithms, parse::codecs(names)?)),
-            "algorithms to prefer to LZW, the best first; see [codecs](../crates/serfdom/src/manual/codecs.md)"),
+            "algorithms to prefer to LZW, the best first; see [codecs](../../crates/serfdom/src/manual/codecs.md)"),
         node("gossip.checksums", List("list of crc32, xxh32, xxh64, xxh3, murmur3",
             |c, names| assign(&mut c.gossip.checksums, parse::codecs(names)?)),
             "checksums to prefer to CRC-32, the best first"),

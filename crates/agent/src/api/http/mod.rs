@@ -1,4 +1,4 @@
-//! The HTTP API, which `docs/http-api.md` describes. Its server also carries the routes of [`super::consul`].
+//! The HTTP API, which `docs/reference/http-api.md` describes. Its server also carries the routes of [`super::consul`].
 
 #![allow(unused_qualifications, reason = "the code that `utoipa::path` generates has them")]
 

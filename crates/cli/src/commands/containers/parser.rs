@@ -1,6 +1,6 @@
 //! Turns the labels and ports of a container into services. The fuzz targets include this file.
 //!
-//! `SERVICE_*` labels have the meaning that they have for registrator. `docs/guides/containers.md` lists them.
+//! `SERVICE_*` labels have the meaning that they have for registrator. `docs/reference/containers.md` lists them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,4 @@
-//! Checks and limits that HashiCorp's Serf lacks (`docs/security.md`).
+//! Checks and limits that HashiCorp's Serf lacks (`docs/reference/security.md`).
 
 use std::time::Duration;
 
