@@ -51,7 +51,7 @@ use serfdom_client::message::{EventRecord, Member, MembersFilteredRequest, Query
 use serfdom_client::{Client, Error, QueryReply, TIMEOUT, Text, os_error};
 use tokio::time::{sleep, timeout};
 
-use self::connect::{block_on, connect, interruptible, node_name, reconnect};
+use self::connect::{block_on, connect, connect_to_read, interruptible, node_name, reconnect};
 use self::input::{PAYLOAD_FILE, name_and_payload, parse_tags, read_secret};
 use crate::command::{Command, Failure, Result};
 use crate::flags::{Flag, Flags};
@@ -135,6 +135,12 @@ fn first_of(names: &[String], limit: usize) -> String {
         (named, []) => named.join(", "),
         (named, others) => format!("{} and {} more", named.join(", "), others.len()),
     }
+}
+
+/// The names in the agent's roster, which include members that it does not list. An older agent has none.
+async fn absent_members(agent: &Client) -> Vec<String> {
+    let status = serfdom_client::remote::values::status(agent).await;
+    status.ok().flatten().map(|status| status.absent).unwrap_or_default()
 }
 
 /// A name for a suggested command line. Other members choose their names, so one that a shell would interpret is
