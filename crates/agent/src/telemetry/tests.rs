@@ -45,6 +45,8 @@ fn every_statistic_of_the_node_is_exported() {
         // The agent neither sends nor handles requests.
         "serf.requests_sent",
         "serf.requests_received",
+        // Only the doctor needs it. The counter of conflicts is exported.
+        "gauges.disputed_names",
     ];
     let (prometheus, statsd) = (include_str!("prometheus.rs"), include_str!("changes.rs"));
     let reading = Reading::default();

@@ -9,11 +9,13 @@ use crate::serf::absence::{Absence, AbsenceKind, NAME_MAX};
 use crate::serf::context::Context;
 use crate::serf::lamport::TRUSTED_MAX;
 use crate::serf::member::Status;
+use crate::serf::members::left_members;
 use crate::serf::members::table::Table;
-use crate::serf::message::append_key;
+use crate::serf::message::{append_key, decode};
 use crate::swim::{Address, Name};
+use crate::wire::serf::PushPull;
 use crate::wire::value::messages;
-use crate::wire::{List, Reader};
+use crate::wire::{List, MessageKind, Reader};
 
 /// A roster with this many entries takes no further names from peers.
 const REPORTED_MAX: usize = 4096;
@@ -96,7 +98,7 @@ impl Roster {
         if is_same_cluster && theirs.is_complete && !own.is_caught_up {
             let counted =
                 entries().filter(|entry| AbsenceKind::parse(entry.kind).is_some_and(AbsenceKind::counts));
-            self.expire_unheard_except(&counted.map(|entry| entry.name).collect());
+            self.expire_unheard_except(&counted.map(|entry| entry.name).chain(members_in(state)).collect());
         }
         let knows_better = is_same_cluster && own.is_caught_up && !theirs.is_complete;
 
@@ -140,6 +142,13 @@ impl Roster {
         self.account_for(cx.now(), name, absence.has_state);
         self.set(name, absence);
     }
+}
+
+/// The members in a full state that have not left. This node may not list them yet, for example while they are suspect.
+fn members_in(state: &[u8]) -> Vec<&[u8]> {
+    let Ok(state) = decode::<PushPull<'_>>(MessageKind::PushPull, state) else { return Vec::new() };
+    let left = left_members(&state);
+    state.status_ltimes.iter().map(|(name, _)| name).filter(|name| !left.contains_key(name)).collect()
 }
 
 impl<'a> WireAbsence<'a> {

@@ -184,6 +184,18 @@ fn endless_wait_ends_with_the_last_name() {
 }
 
 #[test]
+fn member_that_is_suspect_during_a_reboot_stays_absent() {
+    let sim = &mut cluster_of(3, config);
+    sim.power_off(2);
+    let is_suspect = |sim: &Sim| node(sim, 0).gauges().suspected > 0;
+    assert!(sim.until(10 * SECOND, SECOND / 10, is_suspect));
+
+    reboot(sim, 1..2);
+
+    assert_eq!(absent(sim, 1), ["n0002"]);
+}
+
+#[test]
 fn old_disk_brings_no_expired_names_back() {
     let sim = &mut cluster_without(2..5);
     sim.run(2 * DAY);

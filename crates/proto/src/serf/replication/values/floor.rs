@@ -10,7 +10,7 @@ use super::{Progress, Values};
 use crate::serf::context::Context;
 use crate::serf::members::table::Table;
 use crate::serf::replication::index::SETTLING;
-use crate::serf::replication::quorum::is_at_least_half;
+use crate::serf::replication::quorum::is_majority;
 use crate::serf::replication::set::check_mark;
 use crate::serf::replication::values::kinship::DISCARDED;
 use crate::serf::replication::values::rounds::{
@@ -26,6 +26,8 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time after the return of expired members in which this node takes their floor, even with the largest store.
 const REUNION_TIME: Duration = Duration::from_secs(10 * 60);
+/// A member that has been in service for this long before that return is on the side of this node.
+const STEADY_TIME: Duration = Duration::from_secs(60);
 
 /// Most names in a log line.
 const NAMES_MAX: usize = 16;
@@ -52,14 +54,6 @@ pub(super) struct Brought {
     keys: BTreeSet<Name>,
     at: Instant,
     date: u64,
-}
-
-/// The return of members that had expired. They may have raised a floor without this node.
-#[derive(Debug, Default)]
-pub(super) struct Reunion {
-    /// The live members on the side of this node, before the first one returned.
-    side: usize,
-    until: Instant,
 }
 
 /// Entries have been removed, so the disk must be written anew.
@@ -179,18 +173,16 @@ impl Values {
         })
     }
 
-    pub(crate) fn expired_member_returned(&mut self, cx: &Context, table: &Table) {
-        if cx.now() >= self.reunion.until {
-            self.reunion.side = self.kinship.count_present(table).saturating_sub(1);
-        }
-        self.reunion.until = cx.now() + REUNION_TIME;
+    pub(crate) fn expired_member_returned(&mut self, now: Instant) {
+        self.reunited_at = Some(now);
     }
 
-    /// After a further loss, this node may be on the smaller side of an ordinary partition.
-    pub(super) fn limit_reunion(&mut self, cx: &Context, table: &Table) {
-        if cx.now() < self.reunion.until {
-            self.reunion.side = self.reunion.side.min(self.kinship.count_present(table));
-        }
+    /// Whether expired members have just returned, and most of the cluster was with this node before.
+    fn outnumbers_returned(&self, now: Instant, table: &Table) -> bool {
+        let Some(at) = self.reunited_at.filter(|at| now.since(*at) < REUNION_TIME) else { return false };
+        let side =
+            self.kinship.present(table).filter(|record| at.since(record.condition().since) >= STEADY_TIME);
+        is_majority(side.count(), self.kinship.count_members(table))
     }
 
     /// Takes the floor of a peer that lacks these keys. A few machines that have gone on alone must not erase what the
@@ -202,8 +194,7 @@ impl Values {
         floor: u64,
         mut unknown: BTreeSet<Name>,
     ) -> Removal {
-        let Reunion { side, until } = self.reunion;
-        if cx.now() < until && is_at_least_half(side, self.kinship.count_members(table)) {
+        if self.outnumbers_returned(cx.now(), table) {
             unknown
                 .retain(|key| self.entries.store().get(key.as_bytes()).is_some_and(|it| it.value.is_none()));
         }

@@ -282,8 +282,12 @@ impl Kinship {
     }
 
     /// The live members that exchange values, this node included.
+    pub(super) fn present<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = &'a Record> {
+        table.iter().filter(|record| extension::is_reader(record) && !self.is_foreign(record.name()))
+    }
+
     pub(crate) fn count_present(&self, table: &Table) -> usize {
-        table.iter().filter(|record| extension::is_reader(record) && !self.is_foreign(record.name())).count()
+        self.present(table).count()
     }
 
     /// The live and the absent members that exchange values.

@@ -67,7 +67,8 @@ pub(super) struct Values {
     handover: Handover,
     rounds: Rounds,
     brought: floor::Brought,
-    reunion: floor::Reunion,
+    /// When a member that had expired last returned. It may have raised a floor without this node.
+    reunited_at: Option<Instant>,
     reviews: floor::Reviews,
     /// Whether the disk is known to lack values. Even a node without a cluster then needs a peer or an operator.
     has_gaps: bool,
@@ -328,7 +329,6 @@ impl Values {
 
     pub(super) fn follow_roster(&mut self, cx: &Context, table: &Table, roster: &Roster) {
         self.kinship.follow_roster(roster);
-        self.limit_reunion(cx, table);
         self.table_version = None;
         self.follow_size(cx, table);
     }
