@@ -67,6 +67,7 @@ messages! {
         pub(crate) is_unreachable: bool = Unreachable if is_set,
         pub(crate) is_silent: bool = Silent if is_set,
         pub(crate) pause_end: u64 = PauseEnd if is_set,
+        pub(crate) has_open_port: bool = OpenPort if is_set,
     }
 
     /// A user event, or the change of one member.

@@ -158,6 +158,23 @@ fn crash_after_a_restart_is_detected_at_once() {
 }
 
 #[test]
+fn crash_right_after_a_restart_of_all_nodes_fails_within_two_seconds() {
+    in_each_size(&[2, 3, 5], |mut sim| {
+        for at in 0..sim.node_count() {
+            sim.command(at, |id| Command::Pause { id, duration: PAUSE });
+            sim.run(STEP / 5);
+            sim.suspend(at);
+            sim.start(at).unwrap();
+            sim.run(STEP / 5);
+        }
+
+        sim.kill(0);
+
+        assert!(sim.until(2 * SECOND, STEP, |sim| sim.status(1, 0) == Status::Failed));
+    });
+}
+
+#[test]
 fn events_around_a_restart_are_reported_once() {
     let mut sim = cluster(1, 4, &Sim::lan(0));
     fire(&mut sim, 1, "before");

@@ -74,6 +74,7 @@ impl Layer {
             is_unreachable: record.is_unreachable(),
             is_silent: self.recovery.silent().get(name).is_some(),
             pause_end: gossip.pause_of(name).map_or(0, Instant::as_nanos),
+            has_open_port: gossip.has_open_port(name),
             ..SavedMember::of(record.identity(), record.status())
         }
     }
@@ -150,6 +151,9 @@ impl Layer {
                 self.sites.set_covered(&member.name, true);
             } else if saved.is_unreachable {
                 gossip.resume_verdict(&mut Cx::new(now, self, None), member);
+            }
+            if saved.has_open_port {
+                gossip.resume_open_port(saved.name);
             }
             gossip.resume_pause(saved.name, Instant::from_nanos(saved.pause_end));
             self.resume_member(saved, &member.identity);

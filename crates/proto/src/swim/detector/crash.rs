@@ -96,6 +96,11 @@ impl CrashChecks {
         self.ports.insert(slot, StreamPort::Answers);
     }
 
+    /// Whether the stream port of a member has accepted a connection, so that a refusal is evidence.
+    pub(crate) fn has_open_port(&self, slot: Slot) -> bool {
+        self.ports.get(&slot) == Some(&StreamPort::Answers)
+    }
+
     /// Forgets the stream port of a member that has moved, or that is no longer in the table.
     pub(crate) fn forget_port(&mut self, slot: Slot) {
         self.ports.remove(&slot);
