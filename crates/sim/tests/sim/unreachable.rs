@@ -341,3 +341,16 @@ fn pause_tolerance_also_holds_among_observers_without_it() {
 
     assert_eq!(verdicts(&sim), 0);
 }
+
+#[test]
+fn last_node_keeps_its_silent_peers_until_the_reconnect_timeout() {
+    let config = |at| Config { reconnect_timeout: 600 * SECOND, ..Sim::lan(at) };
+    let mut sim = formed_with(1, 4, Link::lan(), config);
+    let kept = |sim: &Sim| sim.node(0).unwrap().silent_members().len();
+
+    (1..4).for_each(|at| sim.power_off(at));
+    sim.run(600 * SECOND);
+    assert_eq!(kept(&sim), 3);
+
+    assert!(sim.until(60 * SECOND, SECOND, |sim| kept(sim) == 0));
+}

@@ -2,7 +2,7 @@
 //!
 //! Such a node lists its peers as failed, as in HashiCorp's Serf. But its own connection is the more likely
 //! cause, so it also keeps them as *silent* members. Service discovery can then go on with the last complete
-//! list.
+//! list. The other machines may also be gone for good, so that ends after the reconnect timeout.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -49,7 +49,7 @@ impl SilentMembers {
         self.version
     }
 
-    /// When the members are given up. None until a peer answers again.
+    /// When the members are given up: after the reconnect timeout, or soon after a peer has answered again.
     pub(super) fn release_at(&self) -> Option<Instant> {
         self.release_at
     }
@@ -74,7 +74,7 @@ impl SilentMembers {
 
         self.members.insert(member.name.clone(), Member::new(member, Status::Alive));
         self.last_loss = cx.now();
-        self.release_at = None;
+        self.release_at = Some(cx.now() + cx.config().reconnect_timeout);
     }
 
     /// Forgets a silent member that has returned, or that an operator has removed.
@@ -89,11 +89,11 @@ impl SilentMembers {
         }
     }
 
-    /// Schedules the release if a peer has answered since the last loss.
+    /// Brings the release forward if a peer has answered since the last loss.
     pub(super) fn schedule_release(&mut self, cx: &Context, last_answer: Instant) {
-        if !self.is_empty() && last_answer > self.last_loss {
+        if last_answer > self.last_loss {
             let wait = cx.config().gossip.probe_interval.saturating_mul(RETURN_INTERVALS);
-            self.release_at.get_or_insert(last_answer + wait);
+            self.release_at = self.release_at.map(|at| at.min(last_answer + wait));
         }
     }
 
@@ -130,15 +130,18 @@ mod tests {
     }
 
     #[test]
-    fn release_is_scheduled_only_by_an_answer_after_the_loss() {
+    fn release_is_brought_forward_only_by_an_answer_after_the_loss() {
         let cx = &mut context();
         let mut silent = after_failure(cx, &["a", "b"]);
         assert_eq!(silent.to_vec()[0].status, Status::Alive);
 
         silent.schedule_release(cx, cx.now());
-        assert_eq!(silent.release_at(), None);
+        assert_eq!(silent.release_at(), Some(cx.now() + cx.config().reconnect_timeout));
         silent.schedule_release(cx, cx.now() + Duration::from_secs(1));
-        assert!(silent.release_at().is_some());
+        assert_eq!(
+            silent.release_at(),
+            Some(cx.now() + Duration::from_secs(1) + 3 * cx.config().gossip.probe_interval)
+        );
 
         silent.remove(cx, b"a");
         assert!(silent.is_empty() && silent.release_at().is_none());
