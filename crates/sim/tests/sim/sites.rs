@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serfdom_proto::serf::state::{Stored, Write};
 use serfdom_proto::serf::{Cause, Command, Config, Event, Node, Status, Tags};
+use serfdom_proto::swim::State;
 use serfdom_sim::{Latency, Link, NodeIndex, Sim};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -126,7 +127,8 @@ fn distant(latency: Duration) -> Link {
 }
 
 fn is_in_service(sim: &Sim, at: NodeIndex, of: NodeIndex) -> bool {
-    sim.status(at, of) == Status::Alive && !sim.is_unreachable(at, of)
+    let is_kept = sim.node(at).is_some_and(|node| node.silent_member(sim.name(of).as_bytes()).is_some());
+    is_kept || (sim.status(at, of) == Status::Alive && !sim.is_unreachable(at, of))
 }
 
 fn with_transitions(_: NodeIndex, config: &mut Config) {
@@ -230,6 +232,27 @@ fn silent_host_and_crash_are_seen_in_all_sites_without_a_lost_site() {
         cluster.sim.kill(18);
         assert!(cluster.await_service(2500 * MS, &all_but(18), false), "seed {seed}");
         assert!(cluster.sim.nodes().all(|node| node.lost_sites().is_empty()));
+    }
+}
+
+#[test]
+fn member_whose_link_has_returned_does_not_fail_at_a_node_that_missed_its_refutation() {
+    for seed in 0..6 {
+        let mut sim = Cluster::with(seed, &[1, 2, 4], distant(15 * MS), |_, _| {}).sim;
+        sim.network.partitions.insert(4, 1);
+        assert!(sim.until(4 * SECOND, STEP, |sim| sim.gossip_member(0, 4).unwrap().state == State::Suspect));
+        sim.run(2800 * MS);
+
+        // The suspicion lasts 4 s. Node 0 receives nothing while the refutation spreads.
+        sim.network.heal();
+        sim.network.cuts.extend((1..7).map(|from| (from, 0)));
+        sim.run(SECOND);
+        sim.network.cuts.clear();
+        assert!(is_in_service(&sim, 3, 4) && sim.is_unreachable(0, 4), "seed {seed}");
+
+        sim.run(SECOND);
+        assert!(is_in_service(&sim, 0, 4), "seed {seed}");
+        assert_eq!(sim.node(0).unwrap().stats().failed, 0, "seed {seed}");
     }
 }
 

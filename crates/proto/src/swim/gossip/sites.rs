@@ -182,17 +182,19 @@ impl Gossip {
     /// and lost its refutation. Returns false if the suspicion ends now.
     pub(super) fn call_before_death(&mut self, cx: &mut Cx<'_>, slot: Slot) -> bool {
         let members = self.view.members();
-        let may_answer = !self.verdicts.contains(slot) && !self.sites.is_lost(members, slot);
         let is_strained = self.env.load.is_strained();
         // The load may have ended since, or may be that of other members only.
         let may_miss_refutation = members.has_remote_sites() || members.known() > SMALL_CLUSTER;
-        if !(may_miss_refutation || is_strained) || !may_answer {
+        if !(may_miss_refutation || is_strained) || self.sites.is_lost(members, slot) {
             return false;
         }
 
         let config = self.env.config();
         let travel = self.round_trips.waits(config, members, slot).with_load(self.env.load.margin()).travel;
-        let (calls, pause) = if is_strained {
+        let (calls, pause) = if self.verdicts.contains(slot) {
+            // If it had returned, it would have refuted for its observers, and would answer the first call.
+            (1, config.gossip_interval)
+        } else if is_strained {
             (LAST_CALLS_UNDER_LOAD, config.probe_interval)
         } else {
             (LAST_CALLS, config.gossip_interval)
