@@ -1,6 +1,7 @@
 //! Tests of the simulator, and of clusters in it.
 
 mod outages;
+mod overload;
 mod readiness;
 mod restarts;
 mod seeds;

@@ -86,7 +86,7 @@ impl Gossip {
         self.send_all(cx, requests);
     }
 
-    /// Under load, only the verdict of the observers makes a silent member suspect.
+    /// Under load, a silent member becomes suspect only if an inquiry has found its host silent too.
     pub(super) fn end_probe_at_deadline(&mut self, cx: &mut Cx<'_>) {
         let config = self.env.config();
         let is_undecided =

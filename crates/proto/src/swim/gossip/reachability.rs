@@ -7,6 +7,7 @@ use crate::swim::cx::Cx;
 use crate::swim::finding::Evidence;
 use crate::swim::identity::Address;
 use crate::swim::member::{Member, Slot};
+use crate::swim::members::update::{Symptom, Unreachable};
 use crate::swim::message::Verdict;
 use crate::swim::reachability::inquiry::{Confirmed, Progress, Subject, Trigger};
 use crate::swim::reachability::messages::encode_report;
@@ -47,8 +48,15 @@ impl Gossip {
                 self.send_pings(cx, pings);
             }
             Some(Progress::Confirmed(confirmed)) => self.declare_unreachable(cx, confirmed),
-            None => {}
+            // The probe has left the decision to the observers, but most of them may be down too.
+            Some(Progress::TooFewNacks) if self.env.load.is_strained() => self.suspect_silent(cx, slot),
+            Some(Progress::TooFewNacks) | None => {}
         }
+    }
+
+    fn suspect_silent(&mut self, cx: &mut Cx<'_>, slot: Slot) {
+        let incarnation = self.view.members()[slot].incarnation;
+        self.suspect_unreachable(cx, Unreachable { slot, incarnation, symptom: Symptom::Silence });
     }
 
     /// Observes a member for the inquiry of a peer. Returns false if this node is not one of its observers.

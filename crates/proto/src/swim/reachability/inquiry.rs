@@ -27,7 +27,7 @@ use crate::swim::timer::Timer;
 const ROUNDS: usize = 4;
 /// Observers that each round asks.
 const ASKED_PER_ROUND: usize = 3;
-/// An inquiry waits this many probe timeouts. An observer waits for at most three.
+/// An inquiry waits this many probe timeouts, or longer waits for an ack. An observer waits for at most three.
 const TIMEOUTS: u32 = 4;
 /// Most inquiries per second that messages of peers cause. Each one may keep a few dials open.
 const FOR_PEERS_PER_SECOND: u32 = 16;
@@ -101,6 +101,8 @@ pub(crate) struct Confirmed {
 pub(crate) enum Progress {
     Pings(Pings),
     Confirmed(Confirmed),
+    /// The inquiry has ended with some nacks, but with too few for a verdict.
+    TooFewNacks,
 }
 
 impl Inquiries {
@@ -129,7 +131,8 @@ impl Inquiries {
         }
 
         let interval = ack_wait.max(step(config)).saturating_mul(2);
-        let end = env.now() + config.probe_timeout.saturating_mul(TIMEOUTS) + config.pause_tolerance;
+        let end =
+            env.now() + config.probe_timeout.max(ack_wait).saturating_mul(TIMEOUTS) + config.pause_tolerance;
         let mut inquiry = Inquiry {
             seq: env.next_seq(),
             observers,
@@ -216,8 +219,12 @@ impl Inquiries {
         slot: Slot,
     ) -> Option<Progress> {
         let mut inquiry = self.running.remove(&slot)?;
-        if is_late(env, inquiry.due) || env.now() >= inquiry.end {
+        if is_late(env, inquiry.due) {
             return None;
+        }
+        if env.now() >= inquiry.end {
+            // Without any nack, the answers may still wait in the queues of this node.
+            return (!inquiry.nacks.is_empty()).then_some(Progress::TooFewNacks);
         }
         if let Some(confirmed) = inquiry.confirm(verdicts, slot) {
             return Some(Progress::Confirmed(confirmed));

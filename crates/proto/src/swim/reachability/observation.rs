@@ -120,7 +120,7 @@ impl Observations {
             }
         }
 
-        let silence = silence(env.config(), round_trip);
+        let silence = silence(env.config(), round_trip).max(env.load.answer_time(env.config()));
         let mut observation = Observation {
             requesters: [requester].into(),
             pings: BTreeMap::new(),

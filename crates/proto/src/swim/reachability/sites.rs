@@ -364,7 +364,8 @@ impl Sites {
 
 impl Test {
     fn new(env: &Env, travel: Duration) -> Self {
-        let shortest = step(env.config()).saturating_mul(ROUND_STEPS.0);
+        let shortest =
+            step(env.config()).saturating_mul(ROUND_STEPS.0).max(env.load.answer_time(env.config()));
         Self {
             began: env.now(),
             steps: 0,

@@ -16,6 +16,8 @@ pub(super) fn step(config: &Config) -> Duration {
 }
 
 /// Whether this node has missed a deadline by more than a step. Then it may also have missed answers.
+///
+/// Under load it misses most deadlines. It then waits longer for answers, and may be late by that time.
 pub(super) fn is_late(env: &Env, due: Instant) -> bool {
-    env.now().since(due) > step(env.config())
+    env.now().since(due) > step(env.config()).max(env.load.answer_time(env.config()))
 }
