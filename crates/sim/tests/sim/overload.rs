@@ -143,7 +143,7 @@ fn dead_hosts_leave_although_most_of_their_observers_have_died_too() {
 
 #[test]
 fn dead_site_and_dead_neighbours_leave_under_a_quota() {
-    for (seed, dead) in [(0, 10), (1, 10)] {
+    for (seed, dead) in [(0, 10), (1, 10), (2, 9), (3, 9)] {
         let site = |at| Some(if at < 10 { "ams" } else { "fra" });
 
         Cluster::with_sites(seed, 40, QUARTER, site).lose(0..dead, 15 * SECOND);

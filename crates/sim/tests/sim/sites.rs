@@ -236,6 +236,36 @@ fn silent_host_and_crash_are_seen_in_all_sites_without_a_lost_site() {
 }
 
 #[test]
+fn last_survivor_of_a_site_drops_its_neighbours_within_3_s_and_for_good() {
+    for sizes in [&[5, 5][..], &[3, 3], &[4, 36], &[20, 4], &[8, 8, 8]] {
+        for seed in 0..8 {
+            let mut cluster = Cluster::new(seed, sizes);
+            let survivor = seed as usize % sizes[0];
+            let pairs: Vec<_> =
+                cluster.nodes(0).filter(|of| *of != survivor).map(|of| (survivor, of)).collect();
+
+            pairs.iter().for_each(|(_, of)| cluster.sim.power_off(*of));
+
+            assert!(cluster.await_service(3 * SECOND, &pairs, false), "{sizes:?}, seed {seed}");
+            cluster.assert_service(40 * SECOND, &pairs, false);
+        }
+    }
+}
+
+#[test]
+fn node_that_reaches_only_the_other_site_takes_no_neighbour_out_of_service() {
+    for seed in 0..4 {
+        let mut cluster = Cluster::new(seed, &[5, 5]);
+        let pairs: Vec<_> = (1..10).flat_map(|at| (1..5).map(move |of| (at, of))).collect();
+
+        cluster.sim.network.cuts.extend((1..5).flat_map(|other| [(0, other), (other, 0)]));
+
+        cluster.assert_service(20 * SECOND, &pairs, true);
+    }
+}
+
+/// Gossip prefers the neighbours in the own site, so it can miss a node that is alone in its site.
+#[test]
 fn member_whose_link_has_returned_does_not_fail_at_a_node_that_missed_its_refutation() {
     for seed in 0..6 {
         let mut sim = Cluster::with(seed, &[1, 2, 4], distant(15 * MS), |_, _| {}).sim;

@@ -164,7 +164,9 @@ impl Gossip {
             return;
         }
 
-        let last_answer = self.recovery.last_answer();
+        // Peers have witnessed a verdict, so this node's own connection is not what has failed.
+        let last_answer =
+            if self.verdicts.contains(slot) { self.env.now() } else { self.recovery.last_answer() };
         let Some(expiry) = self.view.expire_suspicion(&mut self.env, cx, slot, due, last_answer) else {
             return;
         };

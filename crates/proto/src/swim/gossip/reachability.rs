@@ -9,7 +9,7 @@ use crate::swim::identity::Address;
 use crate::swim::member::{Member, Slot};
 use crate::swim::members::update::{Symptom, Unreachable};
 use crate::swim::message::Verdict;
-use crate::swim::reachability::inquiry::{Confirmed, Progress, Subject, Trigger};
+use crate::swim::reachability::inquiry::{Confirmed, Progress, SWEPT_BY_SURVIVOR, Subject, Trigger};
 use crate::swim::reachability::messages::encode_report;
 use crate::swim::reachability::observation;
 use crate::wire::swim::{Accusation, IndirectPing};
@@ -37,7 +37,7 @@ impl Gossip {
             .waits(self.env.config(), members, slot)
             .with_load(self.env.load.answer_time(self.env.config()))
             .ack;
-        let subject = Subject { slot, trigger, ack_wait };
+        let subject = Subject { slot, trigger, ack_wait, substitutes: self.substitutes_for(slot) };
         let pings = self.inquiries.begin(&mut self.env, cx, &self.view, subject);
         self.send_pings(cx, pings);
     }
@@ -102,6 +102,12 @@ impl Gossip {
         let accusation =
             Accusation { incarnation: member.incarnation, node: member.name.as_bytes(), from: me.as_bytes() };
         self.apply_verdict(cx, Verdict::new(&accusation, confirmed.evidence));
+
+        // Much of the site is down. The probes of the rest would find each member late, or after its verdict has lapsed.
+        if confirmed.has_needed_substitute {
+            self.suspect_silent(cx, confirmed.slot);
+            self.sweep_site(cx, SWEPT_BY_SURVIVOR);
+        }
     }
 
     pub(super) fn receive_report(&mut self, cx: &mut Cx<'_>, from: &Address, verdict: Verdict<'_>) {

@@ -4,13 +4,13 @@ use alloc::vec::Vec;
 
 use super::Gossip;
 use crate::swim::cx::Cx;
-use crate::swim::identity::{Address, Name};
+use crate::swim::identity::{Address, Name, Peer};
 use crate::swim::load::SMALL_CLUSTER;
 use crate::swim::member::Slot;
 use crate::swim::members::sites::PlaceReader;
 use crate::swim::members::table::RingDirection;
 use crate::swim::message::{Outgoing, Piggyback, direct_accusation};
-use crate::swim::reachability::inquiry::Trigger;
+use crate::swim::reachability::inquiry::{Trigger, previous_members};
 use crate::swim::reachability::messages::{SiteWarning, encode_warning};
 use crate::wire::swim::{Accusation, Kind};
 
@@ -48,12 +48,29 @@ impl Gossip {
 
         // The probes that the lost site would send are missing.
         if self.sites.disturbs_probes(&self.env) {
-            let previous = (self.view.members().site_neighbours(self.view.me(), RingDirection::Backwards))
-                .find(|slot| !self.verdicts.contains(*slot));
-            if let Some(slot) = previous {
-                self.inquire(cx, slot, Trigger::Sweep);
-            }
+            self.sweep_site(cx, 1);
         }
+    }
+
+    /// Inquires into this many members of the own site.
+    pub(super) fn sweep_site(&mut self, cx: &mut Cx<'_>, count: usize) {
+        for slot in previous_members(&self.view, &self.verdicts, count) {
+            self.inquire(cx, slot, Trigger::Sweep);
+        }
+    }
+
+    /// The members of other sites that stand in for the observers of a member of the own site.
+    pub(super) fn substitutes_for(&self, slot: Slot) -> Vec<Peer> {
+        let members = self.view.members();
+        if members.remote_site(slot).is_some() || !members.is_judged_by_site(slot) {
+            return Vec::new();
+        }
+
+        (members.neighbours(slot, RingDirection::Forwards))
+            .filter(|other| members.remote_site(*other).is_some() && !self.sites.is_lost(members, *other))
+            .take(self.env.config().observers)
+            .map(|other| members[other].peer())
+            .collect()
     }
 
     pub(super) fn test_site_of(&mut self, cx: &Cx<'_>, slot: Slot) {

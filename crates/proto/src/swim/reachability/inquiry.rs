@@ -2,6 +2,9 @@
 //!
 //! Any ack or connection ends an inquiry. Nacks of half of the observers confirm it. So a node that is cut off
 //! accuses no member, and neither do a few nodes behind one bad link.
+//!
+//! The observers of a member are in its site, and may have lost power with it. So an inquiry in the own site also asks
+//! *substitutes* in other sites. They only relay a ping, so any observer that reaches the member answers first.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -35,6 +38,8 @@ const FOR_PEERS_PER_SECOND: u32 = 16;
 const INQUIRERS: usize = 2;
 /// Members that this node pings in a sweep.
 const SWEPT: usize = 3;
+/// The same after a verdict that needed a substitute. Few nodes of the site are left to share the work then.
+pub(crate) const SWEPT_BY_SURVIVOR: usize = 32;
 
 /// The running inquiries.
 #[derive(Debug)]
@@ -63,6 +68,7 @@ pub(crate) struct Subject {
     pub(crate) trigger: Trigger,
     /// The time after which an ack of the member is late.
     pub(crate) ack_wait: Duration,
+    pub(crate) substitutes: Vec<Peer>,
 }
 
 #[derive(Debug)]
@@ -71,6 +77,7 @@ struct Inquiry {
     seq: u32,
     /// The observers, in the order in which they are asked.
     observers: Vec<Observer>,
+    substitutes: Vec<Peer>,
     rounds: usize,
     /// The time between two rounds.
     interval: Duration,
@@ -94,6 +101,8 @@ struct Observer {
 pub(crate) struct Confirmed {
     pub(crate) slot: Slot,
     pub(crate) evidence: Evidence,
+    /// Whether the nacks of the observers alone were too few.
+    pub(crate) has_needed_substitute: bool,
 }
 
 /// What an inquiry does at its deadline.
@@ -116,7 +125,7 @@ impl Inquiries {
 
     /// Begins an inquiry, if this node can dial the member and the member has another observer.
     pub(crate) fn begin(&mut self, env: &mut Env, cx: &Cx<'_>, view: &View, subject: Subject) -> Pings {
-        let Subject { slot, trigger, ack_wait } = subject;
+        let Subject { slot, trigger, ack_wait, substitutes } = subject;
         let config = env.config();
         let member = &view.members()[slot];
         let is_possible = slot != view.me() && !member.state.is_gone() && answers_streams(config, member);
@@ -136,6 +145,7 @@ impl Inquiries {
         let mut inquiry = Inquiry {
             seq: env.next_seq(),
             observers,
+            substitutes,
             rounds: 0,
             interval,
             began: env.now(),
@@ -161,8 +171,7 @@ impl Inquiries {
         }
         self.next_sweep = env.now() + env.config().probe_interval.max(env.config().probe_timeout);
 
-        let previous = view.members().site_neighbours(view.me(), RingDirection::Backwards);
-        previous.filter(|slot| !verdicts.contains(*slot)).take(SWEPT).collect()
+        previous_members(view, verdicts, SWEPT)
     }
 
     /// The member of the inquiry with this sequence number.
@@ -254,14 +263,12 @@ impl Inquiry {
         let mut pings = self.ping(env, members, slot);
         pings.dial(member, self.seq, self.end);
 
-        let in_turn = self.observers.iter().cycle().skip(self.rounds * ASKED_PER_ROUND);
-        for observer in in_turn.take(ASKED_PER_ROUND.min(self.observers.len())) {
+        let observers = in_turn(&self.observers, self.rounds).map(|observer| &observer.peer);
+        // Most inquiries end with their first ping, and need not use the link.
+        let substitutes = in_turn(&self.substitutes, self.rounds).filter(|_| env.now() > self.began);
+        for peer in observers.chain(substitutes) {
             let message = encode_request(env.config(), member, self.seq);
-            pings.datagrams.push(Outgoing {
-                to: observer.peer.clone(),
-                message,
-                piggyback: Piggyback::Nothing,
-            });
+            pings.datagrams.push(Outgoing { to: peer.clone(), message, piggyback: Piggyback::Nothing });
         }
 
         self.rounds += 1;
@@ -272,8 +279,24 @@ impl Inquiry {
     fn confirm(&self, verdicts: &Verdicts, slot: Slot) -> Option<Confirmed> {
         let observers = self.observers.iter().filter(|observer| !verdicts.contains(observer.slot)).count();
         let wanted = observers.div_ceil(2).max(1);
-        if self.nacks.len() >= wanted { Some(Confirmed { slot, evidence: self.evidence }) } else { None }
+        let has_needed_substitute = self.substitutes.iter().any(|peer| self.nacks.contains(&peer.addr));
+        (self.nacks.len() >= wanted).then_some(Confirmed {
+            slot,
+            evidence: self.evidence,
+            has_needed_substitute,
+        })
     }
+}
+
+/// Those of the peers that this round asks.
+fn in_turn<T>(peers: &[T], round: usize) -> impl Iterator<Item = &T> {
+    peers.iter().cycle().skip(round * ASKED_PER_ROUND).take(ASKED_PER_ROUND.min(peers.len()))
+}
+
+/// Up to `count` members of the own site that precede this node in the ring, and have no verdict.
+pub(crate) fn previous_members(view: &View, verdicts: &Verdicts, count: usize) -> Vec<Slot> {
+    let previous = view.members().site_neighbours(view.me(), RingDirection::Backwards);
+    previous.filter(|slot| !verdicts.contains(*slot)).take(count).collect()
 }
 
 /// The observers of a member, other than this node. Those that answer sooner and dial come first.
@@ -322,7 +345,8 @@ mod tests {
         }
 
         fn begin(&mut self, trigger: Trigger) -> Pings {
-            let subject = Subject { slot: slot(&self.view, 1), trigger, ack_wait: WAIT };
+            let subject =
+                Subject { slot: slot(&self.view, 1), trigger, ack_wait: WAIT, substitutes: Vec::new() };
             self.inquiries.begin(&mut self.env, &cx(&mut ()), &self.view, subject)
         }
 
