@@ -4,9 +4,12 @@
     benches/outages.py kills PROGRAM...      time until all members report a killed agent
     benches/outages.py outages PROGRAM...    time from the end of an outage until all members list each other
     benches/outages.py lists PROGRAM...      lists of DNS and of a template while each agent restarts in turn
+    benches/outages.py throttled PROGRAM...  time until a host without power leaves the DNS of 30 and 40 throttled agents
+    benches/outages.py survivor PROGRAM...   time until the last agent of a site has dropped its neighbours from DNS
+    benches/outages.py restarted PROGRAM...  time until all members report a kill right after `serf restart -cluster`
 
-Each agent runs in a network namespace of its own, with the default profile. A PROGRAM may be HashiCorp's `serf`, except
-for `lists`. The exit code of `lists` is 1 if a list lacks a server whose agent has run for 2 s.
+Each agent runs in a network namespace of its own, with the default profile. A PROGRAM may be HashiCorp's `serf` for
+`kills` and `outages`. The exit code of `lists` is 1 if a list lacks a server whose agent has run for 2 s.
 """
 
 import argparse
@@ -24,10 +27,13 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Self
+
+from dns_client import resolve_at_all
 
 # A list must have each server whose agent has run for this many seconds.
 BACK_AFTER = 2.0
@@ -35,6 +41,9 @@ BACK_AFTER = 2.0
 TIMEOUT = 150.0
 MEMBER_EVENT = re.compile(r"EventMember(Join|Failed|Leave): (\S+)")
 NETWORKS = itertools.count(1)
+WEB_SERVER: dict[str, object] = {"tags": {"role": "web"}, "dns_addr": "0.0.0.0:8600"}
+# A throttled agent runs and stands still in turn, for these seconds.
+THROTTLE = [(signal.SIGSTOP, 0.15), (signal.SIGCONT, 0.05)]
 
 
 def run(command: str) -> None:
@@ -253,8 +262,7 @@ class ListWatcher(threading.Thread):
 
 def measure_lists(program: str, has_snapshot: bool, has_seed: bool) -> tuple[str, int]:
     settings: dict[str, object] = {
-        "tags": {"role": "web"},
-        "dns_addr": "0.0.0.0:8600",
+        **WEB_SERVER,
         "templates": [{"from": "../servers.j2", "to": "servers"}],
         "snapshot_path": "snapshot" if has_snapshot else "",
     }
@@ -278,6 +286,80 @@ def measure_lists(program: str, has_snapshot: bool, has_seed: bool) -> tuple[str
     return f"{case}: {result}", watcher.short_lists
 
 
+@contextmanager
+def throttled(cluster: Cluster) -> Iterator[None]:
+    """Stops and continues all agents together, as a CPU quota does."""
+    processes = [agent.process for agent in cluster.agents if agent.process]
+    ends = threading.Event()
+
+    def throttle() -> None:
+        while not ends.is_set():
+            for number, seconds in THROTTLE:
+                for process in processes:
+                    process.send_signal(number)
+                time.sleep(seconds)
+
+    thread = threading.Thread(target=throttle)
+    thread.start()
+    try:
+        yield
+    finally:
+        ends.set()
+        thread.join()
+
+
+def lose_power(cluster: Cluster, victims: list[Agent], watchers: list[Agent]) -> float:
+    """Returns the seconds until the DNS of each watcher has exactly the remaining agents."""
+    run(" && ".join(f"ip link set {victim.name} nomaster" for victim in victims))
+    for victim in victims:
+        victim.stop()
+
+    remaining = {agent.ip for agent in cluster.running()}
+    wanted = {(agent.ip, 8600): remaining for agent in watchers}
+
+    def have_left() -> bool:
+        # More frequent queries would take the processor from the agents.
+        time.sleep(0.05)
+        return resolve_at_all(list(wanted), "web.role.serf") == wanted
+
+    return wait(have_left)
+
+
+def measure_throttled(program: str, size: int) -> float:
+    with Cluster(program, size, WEB_SERVER) as cluster, throttled(cluster):
+        # The agents first notice the load.
+        time.sleep(10 + random.random())
+        victim, *others = random.sample(cluster.agents, size)
+        return lose_power(cluster, [victim], others)
+
+
+def measure_survivor(program: str, size: int) -> float:
+    cluster = Cluster(program, size, WEB_SERVER)
+    survivor, *victims = site = random.sample(cluster.agents, size // 2)
+    for agent in cluster.agents:
+        agent.settings["site"] = "ams" if agent in site else "fra"
+
+    with cluster:
+        time.sleep(random.random())
+        return lose_power(cluster, victims, [survivor])
+
+
+def measure_restarted(program: str, size: int) -> float:
+    with Cluster(program, size) as cluster:
+        time.sleep(random.random())
+        cluster.agents[0].run(f"{program} restart -cluster -rpc-addr=127.0.0.1:7373 > /dev/null")
+        random.choice(cluster.agents).stop()
+        return wait(cluster.agrees)
+
+
+# The measurements that start a new cluster for each run, with the sizes of their clusters.
+LOSSES = {
+    "throttled": (measure_throttled, [30, 40]),
+    "survivor": (measure_survivor, [6, 10]),
+    "restarted": (measure_restarted, [3]),
+}
+
+
 def measure(what: str, program: str, runs: int) -> int:
     """Prints the results for one program. Returns the number of short lists."""
     short_lists = 0
@@ -286,6 +368,9 @@ def measure(what: str, program: str, runs: int) -> int:
             lines = list(pool.map(lambda size: measure_kills(program, size, runs), [3, 4, 10, 30]))
         elif what == "outages":
             lines = list(pool.map(lambda name: measure_outage(program, name, runs), OUTAGES))
+        elif what in LOSSES:
+            measure_loss, sizes = LOSSES[what]
+            lines = [f"{size} nodes: {summary([measure_loss(program, size) for _ in range(runs)])}" for size in sizes]
         else:
             Path("servers.j2").write_text("{% for m in members(role='web') %}{{ m.addr }}\n{% endfor %}")
             cases = itertools.product([False, True], repeat=2)
@@ -306,7 +391,7 @@ def enter_namespaces() -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("what", choices=["kills", "outages", "lists"])
+    parser.add_argument("what", choices=["kills", "outages", "lists", *LOSSES])
     parser.add_argument("programs", metavar="PROGRAM", nargs="+", type=os.path.abspath)
     parser.add_argument("--runs", type=int, default=20, help="repetitions of each case (default: 20)")
     arguments = parser.parse_args()
