@@ -77,7 +77,7 @@ pub mod command_line {
     pub use crate::support::platform::{SignalKind, listen_for};
     pub use crate::support::shell::export_rpc_addr;
     pub use crate::support::text::nearest;
-    pub use crate::support::trees::{CollectTree, Tree};
+    pub use serfdom::proto::trees::{CollectTree, Tree};
 }
 
 pub mod events {

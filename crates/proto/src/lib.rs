@@ -40,4 +40,6 @@ pub mod serf;
 #[cfg(feature = "serde")]
 mod serialize;
 pub mod swim;
+#[doc(hidden)]
+pub mod trees;
 pub mod wire;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use serfdom::proto::trees::CollectTree;
 use serfdom::text::json::describe;
 
 use super::{members, normalize};
 use crate::support::files::{self, FileError};
 use crate::support::json;
-use crate::support::trees::CollectTree;
 
 type Tags = BTreeMap<String, String>;
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use serfdom::proto::trees::CollectTree;
 use serfdom::{Member, MemberState, Name, Status};
 use serfdom_client::remote::health::{HealthItem, HealthStatus};
 
@@ -13,7 +14,6 @@ use crate::model::health_item::health_items;
 use crate::model::node::Node;
 use crate::model::service::announcement::Announcement;
 use crate::support::text::quote;
-use crate::support::trees::CollectTree;
 
 /// The agent has no checks of a member.
 #[derive(Debug, thiserror::Error)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serfdom::proto::serf::{Failure, Readiness};
+use serfdom::proto::trees::CollectTree;
 use serfdom::{Name, RequestError, Status, Tags};
 use serfdom_client::remote::maintenance::{
     AgentStatus, AppliedWeight, ErrorKind, MaintenanceError, REASON_MAX,
@@ -25,7 +26,6 @@ use crate::checks::service::public_reason;
 use crate::model::health::{DRAINED_TAG, is_drained};
 use crate::model::service::announcement::DRAIN_REASON_MAX;
 use crate::support::text::{logged_name, lossy};
-use crate::support::trees::CollectTree;
 
 type Result<T> = std::result::Result<T, MaintenanceError>;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serfdom::proto::serf::Readiness;
+use serfdom::proto::trees::CollectTree;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinError;
 
@@ -11,7 +12,6 @@ use super::catalog::{Incomplete, LiveCatalog};
 use crate::config::{Kind, Loaded};
 use crate::support::platform::user::User;
 use crate::support::text::quote;
-use crate::support::trees::CollectTree;
 use crate::templates::{Template, TemplateError, access_problem};
 
 /// Why a client receives no text.

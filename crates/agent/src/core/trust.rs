@@ -8,6 +8,7 @@ use base64ct::{Base64, Encoding};
 use serfdom::proto::serf::trust::Record;
 use serfdom::proto::serf::trust::covers_name;
 use serfdom::proto::serf::{PROTOCOL_VERSION_MAX, Readiness};
+use serfdom::proto::trees::CollectTree;
 use serfdom::proto::wire::tags::encode_pairs;
 use serfdom::trust::{Right, Role, TrustError};
 use serfdom::{Error, Failure, Member, Name, Request, Serf, Status};
@@ -20,7 +21,6 @@ use super::peers;
 use super::values::error::ValueError;
 use crate::model::confirmation::unlisted_absent;
 use crate::support::text::lossy;
-use crate::support::trees::CollectTree;
 
 pub(crate) const INVITE_ANEW: &str =
     "get a new invitation with `serf invite`, and start with an empty data directory";

@@ -17,6 +17,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use serfdom::proto::trees::CollectTree;
 use serfdom::transport::advertise::interfaces;
 use serfdom::{Address, Name, Peer, Serf, Status};
 use serfdom_client::message::{DoctorResponse, Finding};
@@ -34,7 +35,6 @@ use crate::history::FLAP_WINDOW;
 use crate::model::locality::Locality;
 use crate::seeds::JoinList;
 use crate::support::text::logged_name;
-use crate::support::trees::CollectTree;
 use crate::telemetry::Telemetry;
 use crate::telemetry::incidents::Incident;
 use crate::templates::failures::Failure;

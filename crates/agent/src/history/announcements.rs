@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use compact_str::CompactString;
+use serfdom::proto::trees::CollectTree;
 use serfdom::{MemberState, Name};
 
 use super::entry::{Change, Entry, OF_ALL_SERVICES, Topic, shortened, shortened_error, shortened_reason};
 use super::restored::RestoredServices;
 use crate::model::service::announcement::{Announcement, part_of, service_key};
 use crate::model::service::{CheckResult, Service};
-use crate::support::trees::CollectTree;
 
 /// The last state of a member that has announced something.
 #[derive(Clone, Default)]

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
+use serfdom::proto::trees::CollectTree;
 use serfdom::{Cause, Condition, Member, Name, Status, TransitionKind};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -13,7 +14,6 @@ use crate::model::health::{failing_checks, is_drained};
 use crate::model::service::Service;
 use crate::model::service::announcement::DRAIN_REASON_MAX;
 use crate::support::text::lossy;
-use crate::support::trees::CollectTree;
 
 /// Maximum length of a stored name or error, in bytes. Each host name fits. Peers can send names of 16 KiB.
 const TEXT_MAX: usize = 256;

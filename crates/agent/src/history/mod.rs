@@ -26,6 +26,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::OptionFuture;
 use serfdom::proto::serf::Readiness;
+use serfdom::proto::trees::CollectTree;
 use serfdom::{Condition, Member, MemberState, Name, Serf, Status, TransitionObserver};
 use serfdom_client::message::HistoryResponse;
 use tokio::sync::watch;
@@ -48,7 +49,6 @@ use self::tokens::TokenRequests;
 use self::writer::Writer;
 use crate::model::service::announcement::Announcement;
 use crate::support::text::quote;
-use crate::support::trees::CollectTree;
 
 /// The number of member states that are compared before other tasks run. That takes about a millisecond.
 const STEP: usize = 64;

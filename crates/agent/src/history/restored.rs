@@ -7,12 +7,12 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
+use serfdom::proto::trees::CollectTree;
 use serfdom::{Condition, Member, Name, Status};
 
 use super::entry::{
     Change, Entry, MemberChange, OF_ALL_SERVICES, RETURN_AFTER_FAILURE, RETURN_AFTER_LEAVE, Topic, shortened,
 };
-use crate::support::trees::CollectTree;
 
 /// The services of one member, by ID.
 pub(super) type RestoredServices = BTreeMap<Name, RestoredService>;

@@ -6,6 +6,7 @@ use std::iter::repeat_n;
 use std::sync::Arc;
 
 use serfdom::Name;
+use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::services::{ChangeDocument, InstanceDocument, Selection};
 
 use super::catalog::{Catalog, Slot};
@@ -14,7 +15,6 @@ use super::node::Node;
 use super::outages::{Rank, withdrawn};
 use super::selection::{Errors, document, selected_instances, selects};
 use super::service::Service;
-use crate::support::trees::CollectTree;
 
 /// The changes from one catalog to the next.
 pub(crate) type Changes = Box<dyn Iterator<Item = ChangeDocument> + Send>;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::is_site_name;
+use serfdom::proto::trees::CollectTree;
 
 use super::instance::Instance;
 use super::node::Node;
-use crate::support::trees::CollectTree;
 
 /// The tag with the site of a member.
 pub(crate) const SITE_TAG: &str = "site";

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use serfdom::proto::trees::CollectTree;
 use serfdom_client::message::Member;
 use serfdom_client::remote::members::{address, host_and_port};
 use utoipa::ToSchema;
 
 use super::tags;
 use crate::support::text::lossy;
-use crate::support::trees::CollectTree;
 
 /// A member. Invalid UTF-8 in names and tags is replaced by U+FFFD.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]

@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
+use serfdom::proto::trees::CollectTree;
 use serfdom::{Cause, Condition};
 use serfdom_client::{Pairs, message};
-
-use crate::support::trees::CollectTree;
 
 /// The name of [`Cause::Site`] in the records of an agent.
 const SITE_CAUSE: &str = "site";

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::services::{GroupDocument, InstanceDocument, Selection, ServiceDocument};
 
 use super::catalog::Catalog;
@@ -11,7 +12,6 @@ use super::locality::Locality;
 use super::node::Node;
 use super::service::Service;
 use crate::support::text::{logged_name, nearest};
-use crate::support::trees::CollectTree;
 
 /// Whether documents have the errors of checks, which can contain the output of commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,11 +1,11 @@
 //! Rules for tags: their size, the ports in them, and the characters that files cannot take.
 
 use serfdom::proto::serf::{META_MAX, PROTOCOL_VERSION_MAX};
+use serfdom::proto::trees::CollectTree;
 use serfdom::{Member, Tags};
 use serfdom_proto::wire::tags::{decode, encode_pairs};
 
 use crate::support::text::lossy;
-use crate::support::trees::CollectTree;
 
 /// The tags of a member, with the same replacement of invalid UTF-8 as in RPC clients.
 pub(crate) fn of(member: &Member) -> Tags {

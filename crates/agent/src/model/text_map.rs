@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize, Serializer};
-
-use crate::support::trees::CollectTree;
+use serfdom::proto::trees::CollectTree;
 
 /// The pairs, sorted by key. Three short pairs take one allocation, and a fifth of the memory of a tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]

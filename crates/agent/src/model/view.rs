@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use serfdom::Status;
+use serfdom::proto::trees::CollectTree;
 use serfdom_client::message::{Member, parse_status};
 use serfdom_client::remote::health::Verdict;
 
@@ -15,7 +16,6 @@ use super::names::{Candidate, hostname_of, make_unique};
 use super::node::Node;
 use super::selector::Selector;
 use super::{catalog, tags};
-use crate::support::trees::CollectTree;
 
 /// The members of a cluster at one time.
 ///

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use serfdom::proto::trees::CollectTree;
 use socket2::Socket;
-
-use crate::support::trees::CollectTree;
 
 /// Sockets by name. A name has the server and its configured address, so a changed address gets a new socket.
 #[derive(Debug, Default)]

@@ -44,7 +44,7 @@ fn remedy(error: &Error) -> Option<String> {
         ErrorKind::UndefinedError => "if a member may lack a tag, select with KEY=\"*\" or add a default",
         ErrorKind::UnknownFilter => return Some(filter_remedy(detail)),
         ErrorKind::UnknownMethod => method_remedy(detail),
-        ErrorKind::UnknownTest => "docs/templates.md lists the tests",
+        ErrorKind::UnknownTest => "docs/reference/templates.md lists the tests",
         ErrorKind::UnknownFunction => {
             "the functions for the cluster are services, all_services, members, all_members, kv, kv_list, local, nearest \
              and rtt"
@@ -61,7 +61,7 @@ fn filter_remedy(detail: &str) -> String {
 
     match nearest(name, filters::names()) {
         Some(similar) => format!("did you mean '{similar}'?"),
-        None => "docs/templates.md lists the filters".into(),
+        None => "docs/reference/templates.md lists the filters".into(),
     }
 }
 
@@ -72,6 +72,6 @@ fn method_remedy(detail: &str) -> &'static str {
             "lists and maps cannot be changed: set ns = namespace(list=[]), and then ns.list = ns.list + [item]"
         }
         "sort" | "reverse" => "use the filter of this name",
-        _ => "docs/templates.md lists the methods",
+        _ => "docs/reference/templates.md lists the methods",
     }
 }

@@ -8,6 +8,7 @@ use minijinja::ErrorKind::{InvalidOperation, UndefinedError};
 use minijinja::value::{Kwargs, Rest, ValueKind, ValueOrKwargs};
 use minijinja::{Error, State, Value};
 use serde::{Deserialize, Serialize};
+use serfdom::proto::trees::CollectTree;
 
 use super::objects::{Instance, Member, is_on_a_member, placement, round_trip_to};
 use super::query::{MemberRow, Query, Row, Text};
@@ -16,7 +17,6 @@ use crate::model::locality::{Group, Locality};
 use crate::model::outages::withdrawn;
 use crate::model::selector::Selector;
 use crate::support::text::logged_name;
-use crate::support::trees::CollectTree;
 
 /// Answers a query, or returns the reason why the template cannot be rendered now.
 pub(super) type Ask = Box<dyn Fn(&Query) -> Result<Vec<Row>, String> + Send + Sync>;

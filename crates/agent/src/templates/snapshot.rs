@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serfdom::proto::serf::Readiness;
+use serfdom::proto::trees::CollectTree;
 use serfdom::{Serf, SharedValue};
 
 use super::query::{InstanceRow, MemberRow, Query, Row, Text, is_named, is_usable};
@@ -17,7 +18,6 @@ use crate::model::selector::Selector;
 use crate::model::service::SERVICE_TAG;
 use crate::model::service::announcement::Announcement;
 use crate::model::view::{self, Entry};
-use crate::support::trees::CollectTree;
 
 /// Members, services and shared values at one time. [`Cluster::snapshot`](super::Cluster::snapshot) returns it.
 #[derive(Clone, derive_more::Debug)]

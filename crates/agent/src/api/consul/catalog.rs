@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use serfdom::proto::trees::CollectTree;
 
 use super::answer::Answer;
 use super::error::ApiResult;
@@ -11,7 +12,6 @@ use super::objects::{FlatEntry, NodeObject, ServiceObject};
 use super::selection::View;
 use crate::model::instance::Instance;
 use crate::model::node::Node;
-use crate::support::trees::CollectTree;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]

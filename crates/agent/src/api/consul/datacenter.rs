@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serfdom::Status;
+use serfdom::proto::trees::CollectTree;
 
 use crate::model::catalog::Catalog;
 use crate::model::node::Node;
-use crate::support::trees::CollectTree;
 
 /// The members that one request reads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

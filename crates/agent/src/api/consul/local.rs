@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use serde::Serialize;
+use serfdom::proto::trees::CollectTree;
 
 use super::blocking::{OpenQuery, wait};
 use super::error::{ApiResult, not_found, server_error};
@@ -19,7 +20,6 @@ use crate::config::consul::status::ConsulStatus;
 use crate::core::local::error::RegistryError;
 use crate::model::node::Node;
 use crate::model::service::Service;
-use crate::support::trees::CollectTree;
 
 pub(super) fn routes() -> Router {
     Router::new()

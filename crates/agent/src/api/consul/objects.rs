@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use compact_str::CompactString;
 use serde::{Serialize, Serializer};
 use serfdom::Name;
+use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::health::HealthStatus::Drained;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -18,7 +19,6 @@ use crate::model::selection::Errors;
 use crate::model::service::details::{NamedPort, ServiceLocality};
 use crate::model::service::{CheckResult, Service};
 use crate::model::text_map::TextMap;
-use crate::support::trees::CollectTree;
 
 /// The ID of the check that stands for the drain of a node.
 pub(super) const NODE_MAINTENANCE: &str = "_node_maintenance";

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use domain::base::Name;
 use domain::base::iana::OptRcode;
+use serfdom::proto::trees::CollectTree;
 
 use super::host::{ADDRESS_LABEL, Naming, address_label};
 use super::index::{HostId, intersect};
@@ -12,7 +13,6 @@ use super::zone::{LOCAL, NAME_SERVER, Zone};
 use crate::model::locality::Group;
 use crate::model::names::is_label;
 use crate::model::service::SERVICE_TAG;
-use crate::support::trees::CollectTree;
 
 /// What a name stands for.
 pub(super) enum Lookup<'a> {

@@ -7,6 +7,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
 use axum_extra::extract::Query;
 use serfdom::NodeState;
+use serfdom::proto::trees::CollectTree;
 
 use super::connection::Context;
 use super::error::{ApiResult, unavailable};
@@ -14,7 +15,6 @@ use super::parameters::NoParameters;
 use crate::core::info::Scripts;
 use crate::core::summary::Summary;
 use crate::support::text::lossy;
-use crate::support::trees::CollectTree;
 
 /// The names and values of each section.
 pub(super) type Info = BTreeMap<String, BTreeMap<String, String>>;

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io, mem, slice};
 
 use serde_json::Value;
+use serfdom::proto::trees::CollectTree;
 
 use super::check::{ConsulCheck, validate};
 use super::definition::ConsulService;
@@ -23,7 +24,6 @@ use crate::config::diagnostic::{Kind, Location};
 use crate::config::doubts::hidden_warning;
 use crate::support::files::{self, FileError};
 use crate::support::text::logged_name;
-use crate::support::trees::CollectTree;
 
 const KEY: &str = "consul_config_dir";
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use serfdom::proto::trees::CollectTree;
 use serfdom_client::AddressError;
 
 use crate::config::address::{self, HostNames, UNSPECIFIED};
@@ -12,7 +13,6 @@ use crate::config::interface::{self, Interface};
 use crate::config::settings::Settings;
 use crate::model::names::mdns_service_name;
 use crate::support::text::list;
-use crate::support::trees::CollectTree;
 
 /// The interface to bind to. `None` if it is not set, or does not exist.
 pub(super) fn gossip_interface(collector: &mut Collector, settings: &Settings) -> Option<Interface> {

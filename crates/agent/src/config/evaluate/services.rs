@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::path::Path;
 
 use serfdom::proto::serf;
+use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::services::ServiceSettings;
 
 use crate::checks::service::Origin;
@@ -20,7 +21,6 @@ use crate::config::service::admission::{
 };
 use crate::config::service::{Definition, Written};
 use crate::support::text::printable;
-use crate::support::trees::CollectTree;
 
 /// Where a service or a check of the node is written.
 enum Place {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde_json::Value;
+use serfdom::proto::trees::CollectTree;
 
 use super::file;
 use crate::config::collector::Collector;
@@ -13,7 +14,6 @@ use crate::config::diagnostic::{Kind, Location};
 use crate::config::keys;
 use crate::config::normalize::texts;
 use crate::support::files::{FileError, directory_of};
-use crate::support::trees::CollectTree;
 
 /// Extensions that are made for settings.
 const FORMATS: [&str; 8] = ["json", "jsonc", "json5", "jsn", "yaml", "yml", "toml", "hcl"];

@@ -6,6 +6,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serfdom::proto::trees::CollectTree;
 use serfdom::{NodeState, Serf, Tags};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
@@ -30,7 +31,6 @@ use crate::model::service::announcement::Announcement;
 use crate::model::service::placement::Layout;
 use crate::model::service::{Service, shell_word};
 use crate::model::tokens::Token;
-use crate::support::trees::CollectTree;
 
 /// Longest wait of a handover for the earlier changes. A disk that hangs must not prevent a restart.
 const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(3);

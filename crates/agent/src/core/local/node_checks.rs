@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
+use serfdom::proto::trees::CollectTree;
 use tokio::time::Instant;
 
 use super::actions::{Change, Effects};
@@ -13,7 +14,6 @@ use crate::checks::state::{State, log_result};
 use crate::history::History;
 use crate::model::names::stable_hash;
 use crate::model::service::CheckResult;
-use crate::support::trees::CollectTree;
 use crate::telemetry::Telemetry;
 
 /// Minimum time between two changes of the tag. Each change is gossiped to all members.

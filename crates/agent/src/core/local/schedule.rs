@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::mem;
 
+use serfdom::proto::trees::CollectTree;
 use tokio::time::Instant;
 
 use super::actions::Target;
-use crate::support::trees::CollectTree;
 
 /// The writes of the targets that this node has. A request for another target has no effect.
 pub(super) struct Schedule(BTreeMap<Target, Writes>);

@@ -15,6 +15,7 @@ use std::fmt::Display;
 use std::mem;
 
 use serfdom::duration::GoDuration;
+use serfdom::proto::trees::CollectTree;
 use tokio::time::Instant;
 
 use self::entry::Entry;
@@ -31,7 +32,6 @@ use crate::config::service::{Definition, NODE_ID, Written, owner_name};
 use crate::model::service::{CheckResult, CheckStatus, Service, shell_word};
 use crate::model::tokens::{Need, Refusal, Right, Token};
 use crate::support::text::logged_name;
-use crate::support::trees::CollectTree;
 use crate::telemetry::Telemetry;
 
 /// The services, and the rules for their changes. It logs and counts each change.

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom::Tags;
+use serfdom::proto::trees::CollectTree;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -49,7 +50,6 @@ use crate::model::catalog::Catalog;
 use crate::model::service::CheckResult;
 use crate::model::service::announcement::{Announcement, Records, node_records, service_record};
 use crate::model::service::placement::{Layout, PartChange, place_first};
-use crate::support::trees::CollectTree;
 use crate::telemetry::Telemetry;
 
 /// The delay of a change of only an error's text, which is gossiped to all members, and of a write that has failed.

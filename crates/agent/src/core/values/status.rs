@@ -3,11 +3,11 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use serfdom::Serf;
+use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::values::Status;
 
 use crate::support::text::lossy;
 use crate::support::time_text::rfc3339;
-use crate::support::trees::CollectTree;
 
 pub(super) fn status_of(serf: &Serf) -> Status {
     let node = serf.values().status();

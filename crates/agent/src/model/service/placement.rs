@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serfdom::MemberState;
 use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
+use serfdom::proto::trees::CollectTree;
 
 use super::announcement::{CHECKS_KEY, Records, is_record, part_of, without_texts};
-use crate::support::trees::CollectTree;
 
 /// The number of a part, a key, and its new value.
 pub(crate) type PartChange = (u8, String, Option<Vec<u8>>);

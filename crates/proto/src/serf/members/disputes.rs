@@ -1,20 +1,28 @@
 //! Tells two nodes with one name from one node that has changed its address. At first, both look like a conflict.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::swim::{Address, Instant, Name, TimeMap};
+use crate::swim::{Address, Instant, Name};
 
 /// Gossip with the old address of a member ends within this time.
 const ECHO_TIME: Duration = Duration::from_secs(60);
 /// Most disputes, and most moves, that are remembered.
 const NAMES_MAX: usize = 64;
 
+/// Both lists have the latest entry first.
 #[derive(Debug, Default)]
 pub(crate) struct Disputes {
     /// The names that a second address has claimed.
-    open: TimeMap<Name>,
-    /// The former addresses of members that have moved.
-    moves: TimeMap<Name, Address>,
+    open: Vec<Name>,
+    moves: Vec<Move>,
+}
+
+#[derive(Debug)]
+struct Move {
+    name: Name,
+    former: Address,
+    at: Instant,
 }
 
 impl Disputes {
@@ -25,21 +33,16 @@ impl Disputes {
 
     pub(crate) fn record_claim(&mut self, now: Instant, name: &Name, other: &Address) {
         let is_echo =
-            |(at, former): (Instant, &Address)| former.same_socket(other) && now.since(at) < ECHO_TIME;
-        if !self.moves.get(name).is_some_and(is_echo) {
-            insert(&mut self.open, now, name, ());
+            |it: &Move| it.name == *name && it.former.same_socket(other) && now.since(it.at) < ECHO_TIME;
+        if !self.open.contains(name) && !self.moves.iter().any(is_echo) {
+            self.open.insert(0, name.clone());
+            self.open.truncate(NAMES_MAX);
         }
     }
 
     pub(crate) fn record_move(&mut self, now: Instant, name: &Name, former: &Address) {
-        self.open.remove(name);
-        insert(&mut self.moves, now, name, former.clone());
-    }
-}
-
-fn insert<V>(map: &mut TimeMap<Name, V>, now: Instant, name: &Name, value: V) {
-    map.insert(name.clone(), now, value);
-    if map.len() > NAMES_MAX {
-        map.pop_if(|_| true);
+        self.open.retain(|open| open != name);
+        self.moves.insert(0, Move { name: name.clone(), former: former.clone(), at: now });
+        self.moves.truncate(NAMES_MAX);
     }
 }

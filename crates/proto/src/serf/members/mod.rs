@@ -45,6 +45,7 @@ use crate::serf::output::broadcast::QueueKind;
 use crate::serf::resumption::SavedMember;
 use crate::serf::snapshot::Snapshot;
 use crate::swim::{self, Address, Identity, Instant, LoggedName, Name, Origin, Peer, Severity, Topic};
+use crate::trees::CollectTree;
 use crate::wire::serf::{Join, Leave, PushPull};
 use crate::wire::{MessageKind, tags};
 
@@ -566,7 +567,7 @@ impl Members {
 pub(crate) type LeftMembers<'a> = BTreeMap<&'a [u8], u64>;
 
 pub(crate) fn left_members<'a>(state: &PushPull<'a>) -> LeftMembers<'a> {
-    let mut left: LeftMembers<'a> = state.left_members.iter().map(|node| (node, 0)).collect();
+    let mut left: LeftMembers<'a> = state.left_members.iter().map(|node| (node, 0)).collect_tree();
     for (node, ltime) in state.status_ltimes.iter() {
         if let Some(time) = left.get_mut(node) {
             *time = ltime;

@@ -12,6 +12,7 @@ use crate::serf::members::table::{Record, Table};
 use crate::serf::pattern::{COMPILED_MAX, Pattern, PatternError};
 use crate::serf::query::Query;
 use crate::swim::{Instant, Name, Quota, Severity, Topic};
+use crate::trees::CollectTree;
 use crate::wire::serf::Filter;
 use crate::wire::{List, tags};
 
@@ -90,7 +91,7 @@ pub(super) fn encode(query: &Query) -> Vec<Cow<'static, [u8]>> {
 /// The present members that match the filters. `None` if a regex does not compile here: it may on other
 /// nodes.
 pub(super) fn expected_responders(table: &Table, query: &Query) -> Option<BTreeSet<Name>> {
-    let nodes: BTreeSet<&Name> = query.nodes.iter().collect();
+    let nodes: BTreeSet<&Name> = query.nodes.iter().collect_tree();
     let mut patterns = Vec::new();
     for (tag, expr) in &query.tags {
         let Ok(Some(pattern)) = Pattern::of_peer(LARGE, expr.as_bytes(), &mut |_| true) else { return None };

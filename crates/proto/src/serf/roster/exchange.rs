@@ -13,6 +13,7 @@ use crate::serf::members::left_members;
 use crate::serf::members::table::Table;
 use crate::serf::message::{append_key, decode};
 use crate::swim::{Address, Name};
+use crate::trees::CollectTree;
 use crate::wire::serf::PushPull;
 use crate::wire::value::messages;
 use crate::wire::{List, MessageKind, Reader};
@@ -98,7 +99,9 @@ impl Roster {
         if is_same_cluster && theirs.is_complete && !own.is_caught_up {
             let counted =
                 entries().filter(|entry| AbsenceKind::parse(entry.kind).is_some_and(AbsenceKind::counts));
-            self.expire_unheard_except(&counted.map(|entry| entry.name).chain(members_in(state)).collect());
+            self.expire_unheard_except(
+                &counted.map(|entry| entry.name).chain(members_in(state)).collect_tree(),
+            );
         }
         let knows_better = is_same_cluster && own.is_caught_up && !theirs.is_complete;
 

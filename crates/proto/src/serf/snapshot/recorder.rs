@@ -16,6 +16,7 @@ use super::replay::Snapshot;
 use crate::serf::absence::{Absence, AbsenceKind};
 use crate::serf::stats::Stats;
 use crate::swim::{Address, Instant, Name};
+use crate::trees::CollectTree;
 
 /// Minimum time between two writes. A process that is killed loses the records of this time.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(50);
@@ -112,7 +113,7 @@ impl Recorder {
         Self {
             me,
             rejoin_after_leave: snapshot.rejoin_after_leave,
-            known: snapshot.known.into_iter().collect(),
+            known: snapshot.known.into_iter().collect_tree(),
             roster: snapshot.roster,
             clocks: [snapshot.member_clock, snapshot.event_clock, snapshot.query_clock],
             has_zero_event_clock: snapshot.has_zero_event_clock,

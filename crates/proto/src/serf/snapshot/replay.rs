@@ -8,6 +8,7 @@ use core::{fmt, mem};
 use super::record::{Clock, LINE_MAX, LineError, Record};
 use crate::serf::absence::{Absence, NAME_MAX, ROSTER_MAX};
 use crate::swim::{Address, Escaped, Name};
+use crate::trees::CollectTree;
 
 /// Most bytes used for the members of a file. About half a million members fit, more than a cluster has.
 const KNOWN_BYTES_MAX: usize = 64 << 20;
@@ -189,7 +190,8 @@ impl Replay {
             Record::Leave => {
                 let roster = mem::take(roster);
                 let absent = roster.iter().filter(|(_, it)| it.addr.is_some()).map(|(name, _)| name.clone());
-                let members: BTreeSet<Name> = mem::take(&mut self.known).into_keys().chain(absent).collect();
+                let members: BTreeSet<Name> =
+                    mem::take(&mut self.known).into_keys().chain(absent).collect_tree();
                 if members.len() > 1 {
                     self.snapshot.before_leave = BeforeLeave { members, roster };
                 }

@@ -548,7 +548,8 @@ fn idle_node_without_peers_has_no_deadline() {
     bench.dead("foo", "me");
     bench.prune("foo", 5);
     assert!(bench.next_due().is_some());
-    bench.wait(3600 * SECOND);
+    // The roster keeps the removal for a day.
+    bench.wait(25 * 3600 * SECOND);
     assert_eq!(bench.next_due(), None);
 }
 

@@ -97,7 +97,8 @@ fn events_are_recorded_in_order_and_restart_restores_clocks() {
     assert_eq!(
         text(&file),
         "alive: me 10.0.0.1:7946\nevent-clock: 42\nquery-clock: 50\nalive: foo 10.0.0.2:5000\n\
-         clock: 100\nnot-alive: foo\nalive: foo 10.0.0.2:5000\nalive: foo 10.0.0.2:5000\n"
+         clock: 100\nnot-alive: foo\nalive: foo 10.0.0.2:5000\n\
+         # roster 1: failed 1000 0 0 10.0.0.2:5000 foo\nalive: foo 10.0.0.2:5000\n"
     );
     for _ in 0..2 {
         let mut again = Bench::with(on(&file, false));

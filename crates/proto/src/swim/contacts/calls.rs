@@ -155,7 +155,7 @@ impl Contacts {
     }
 
     /// The addresses of each fixed seed, and whether one of them has ever answered.
-    pub(crate) fn fixed_seeds(&self) -> BTreeMap<&[Address], bool> {
+    pub(crate) fn fixed_seeds(&self) -> Vec<(&[Address], bool)> {
         self.list.fixed_seeds()
     }
 

@@ -173,12 +173,15 @@ impl ContactList {
     }
 
     /// The addresses of each fixed seed, and whether one of them has ever answered.
-    pub(super) fn fixed_seeds(&self) -> BTreeMap<&[Address], bool> {
-        let mut seeds = BTreeMap::new();
+    pub(super) fn fixed_seeds(&self) -> Vec<(&[Address], bool)> {
+        let mut seeds: Vec<(&[Address], bool)> = Vec::new();
         for Seed { contact, .. } in self.seeds.iter().filter(|seed| seed.origin == SeedOrigin::Names) {
             let host = self.hosts.iter().find(|addresses| addresses.contains(&contact.peer.addr));
             let addresses = host.map_or_else(|| slice::from_ref(&contact.peer.addr), Vec::as_slice);
-            *seeds.entry(addresses).or_default() |= !is_unanswered(contact);
+            match seeds.iter_mut().find(|(known, _)| *known == addresses) {
+                Some((_, has_answered)) => *has_answered |= !is_unanswered(contact),
+                None => seeds.push((addresses, !is_unanswered(contact))),
+            }
         }
         seeds
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
+use serfdom::proto::trees::CollectTree;
 use utoipa::IntoParams;
 
 use super::targets::{Endpoints, Target, withdrawn};
@@ -18,7 +19,6 @@ use crate::model::instance::Instance;
 use crate::model::names::is_hostname;
 use crate::model::selection::{AnnouncedNames, selected_on};
 use crate::model::service::WEIGHT_DEFAULT;
-use crate::support::trees::CollectTree;
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serfdom::proto::serf::Failure;
+use serfdom::proto::trees::CollectTree;
 use serfdom::{Name, RequestError};
 use serfdom_client::remote::queries::{Availability, MemberError, Progress, Watch};
 use serfdom_client::remote::wire::{MemberCall, name};
@@ -14,7 +15,6 @@ use crate::api::call::encode;
 use crate::core::Core;
 use crate::core::peers::{self, PeerError};
 use crate::model::availability::availability_of;
-use crate::support::trees::CollectTree;
 
 /// Returns the result in JSON. The error of a member is part of it.
 pub(in crate::api::rpc) async fn execute(core: &Core, call: QueryCall) -> Vec<u8> {

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serfdom::duration::GoDuration;
+use serfdom::proto::trees::CollectTree;
 
 use super::rejection::{Rejection, Remark};
 use crate::config::consul::status::ConsulStatus;
-use crate::support::trees::CollectTree;
 
 /// The members of an object that are not read yet: the key as written and the value, by their folded key.
 pub(super) struct Object(BTreeMap<String, (String, Value)>);

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::error::Error;
 
+use serfdom::proto::trees::CollectTree;
 use tokio::time::Instant;
 
 use super::Services;
@@ -15,7 +16,6 @@ use crate::core::local::error::{InvalidChange, NoRoomAfterReload, RegistryError}
 use crate::model::service::CheckResult;
 use crate::model::tokens::{Refusal, Token};
 use crate::support::text::printable;
-use crate::support::trees::CollectTree;
 
 impl Services {
     /// The service with this ID, or the node, with a further check. That replaces the one with its ID.

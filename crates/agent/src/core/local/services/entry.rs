@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serfdom::duration::GoDuration;
+use serfdom::proto::trees::CollectTree;
 use tokio::time::Instant;
 
 use crate::checks::Check;
@@ -15,7 +16,6 @@ use crate::core::local::error::InvalidChange;
 use crate::core::local::handover::{HandedCheck, HandedService};
 use crate::core::local::stored::StoredService;
 use crate::model::service::{CheckResult, CheckStatus, NO_RESULT, Service};
-use crate::support::trees::CollectTree;
 
 pub(super) struct Entry {
     pub(super) definition: Definition,

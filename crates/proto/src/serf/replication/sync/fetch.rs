@@ -13,6 +13,7 @@ use crate::serf::replication::set::Set;
 use crate::serf::replication::sets::Sets;
 use crate::serf::state::entry::position;
 use crate::swim::{Instant, Name};
+use crate::trees::CollectTree;
 
 /// Most entries that wait for a fetch. A pull has room for this many spans.
 const WANTED_MAX: usize = BUCKETS;
@@ -73,7 +74,7 @@ impl Fetches {
                 *other == set && wanted.holder == holder && is_due(set, key, wanted)
             });
             let mut keys: BTreeMap<Name, Wanted> =
-                of_holder.map(|((_, key), wanted)| (key, wanted)).collect();
+                of_holder.map(|((_, key), wanted)| (key, wanted)).collect_tree();
             keys.retain(|key, wanted| {
                 sets.rival(set, key.as_bytes()).is_none_or(|stored| stored.stamp < wanted.stamp)
             });

@@ -21,6 +21,7 @@ use crate::serf::state::entry::{Entry, position};
 use crate::serf::state::error::StateError;
 use crate::serf::state::{Stored, Write};
 use crate::swim::{CommandId, Instant, Name, Peer};
+use crate::trees::CollectTree;
 
 /// Most confirmations of copies that wait for the disk. A writer asks another member if one is dropped.
 const CONFIRMATIONS_MAX: usize = 1024;
@@ -109,7 +110,7 @@ impl Writer {
         let lacking = storage.lacking().filter_map(|key| values.get(key.as_bytes()));
         let buckets: BTreeSet<u8> = (lacking.filter(|entry| entry.stamp <= until))
             .map(|entry| bucket_of(position(entry.key.as_bytes())) as u8)
-            .collect();
+            .collect_tree();
         if !buckets.is_empty() {
             storage.hurry(now);
         }

@@ -2,7 +2,7 @@
 //!
 //! `collect` sorts the items first, and the compiler copies the sort for each call: about 6 KB of the program.
 
-use std::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet};
 
 /// A map or a set that [`CollectTree`] can fill.
 pub trait Tree<Item>: Default {
