@@ -72,6 +72,13 @@ impl Suspicion {
         self.is_prolonged = true;
     }
 
+    /// Makes the suspicion take the shortest time, unless it is prolonged.
+    pub(crate) fn shorten(&mut self) {
+        if !self.is_prolonged {
+            self.max = self.min;
+        }
+    }
+
     /// Records that this node has evidence that the process is gone.
     pub(crate) fn add_evidence(&mut self) {
         self.has_evidence = true;

@@ -160,6 +160,25 @@ fn member_returns_at_a_new_address_when_the_silent_old_one_has_failed() {
 }
 
 #[test]
+fn node_that_has_missed_a_move_accepts_the_new_address_soon_after_it_sees_it() {
+    for seed in 0..SEEDS {
+        let mut sim = formed(seed, 40);
+        sim.power_off(0);
+        sim.network.partitions.insert(2, 1);
+        start_at_new_address(&mut sim, 0);
+        sim.join(0, 1);
+        sim.run(18 * SECOND);
+
+        sim.network.heal();
+        sim.run(2 * SECOND);
+        sim.join(2, 1);
+        sim.run(10 * SECOND);
+
+        assert_agreement(&mut sim, &format!("seed {seed}"));
+    }
+}
+
+#[test]
 fn killed_member_is_detected_soon_after_another_one_is_gone() {
     for (nodes, seed) in [3, 4, 5, 10].into_iter().flat_map(|nodes| (0..10).map(move |seed| (nodes, seed))) {
         for leaves in [false, true] {

@@ -255,6 +255,12 @@ impl Recovery {
         self.requests.take(env.now())
     }
 
+    pub(crate) fn has_claimant(&self, now: Instant, member: &Member) -> bool {
+        self.claimants
+            .get(member.name.as_bytes())
+            .is_some_and(|(since, _)| now.since(since) <= CLAIMANT_AGE_MAX)
+    }
+
     /// Schedules [`Recovery::invite_claimants`] if a member that has just gone has a claimant.
     pub(crate) fn schedule_invitation(&self, env: &mut Env, gone: &Member) {
         if self.claimants.get(gone.name.as_bytes()).is_some() {

@@ -114,6 +114,8 @@ impl Gossip {
                 let needs_check = self.recovery.record_claimant(&self.env, &self.view, slot, claimant);
                 if needs_check {
                     self.begin_check(cx, slot);
+                    self.inquire(cx, slot, Trigger::Peer);
+                    self.suspect_if_moved(cx, slot);
                 }
             }
             AliveOutcome::Outdated { known } => self.request_refutation(cx, claim, known),

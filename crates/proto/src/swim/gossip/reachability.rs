@@ -136,6 +136,16 @@ impl Gossip {
             self.inquire(cx, other, Trigger::Sweep);
         }
         self.end_pause(cx, slot);
+        self.suspect_if_moved(cx, slot);
+    }
+
+    /// Suspects an unreachable member whose name is claimed from another address.
+    pub(super) fn suspect_if_moved(&mut self, cx: &mut Cx<'_>, slot: Slot) {
+        let member = &self.view.members()[slot];
+        if self.verdicts.contains(slot) && self.recovery.has_claimant(self.env.now(), member) {
+            let incarnation = member.incarnation;
+            self.suspect_unreachable(cx, Unreachable { slot, incarnation, symptom: Symptom::Moved });
+        }
     }
 
     /// Ends all work on the reachability of a member that has a new incarnation, or is gone.

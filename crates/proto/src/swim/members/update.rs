@@ -75,6 +75,9 @@ pub(crate) enum Symptom {
     RelayedAck,
     /// The host refused a connection. That is evidence of a crash.
     Refusal,
+    /// Another address claims the name. Peers that have accepted it will confirm nothing, so the suspicion takes the
+    /// shortest time.
+    Moved,
 }
 
 /// The end of a suspicion that has timed out.

@@ -471,6 +471,7 @@ impl View {
             Symptom::Silence => {}
             Symptom::RelayedAck => self.suspicions.update(env, slot, Suspicion::prolong),
             Symptom::Refusal => self.suspicions.update(env, slot, Suspicion::add_evidence),
+            Symptom::Moved => self.suspicions.update(env, slot, Suspicion::shorten),
         }
         update
     }
