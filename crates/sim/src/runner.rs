@@ -483,11 +483,13 @@ impl Runner<'_> {
         self.settle()?;
         self.await_state()?;
         let (before, up) = (self.sim.traffic.datagrams, self.sim.nodes().count());
+        let lost =
+            self.sim.nodes().map(|node| node.absent_members().len()).fold(scenario.nodes - up, usize::max);
         self.idle(120 * SECOND, 0)?;
         self.check.check_at_rest(&self.sim)?;
         let rate = (self.sim.traffic.datagrams - before) as f64 / (120 * up.max(1)) as f64;
         // A ping, an ack, and some reserve for push/pulls. All nodes together also ping each lost member 6 times.
-        let rate_max = 4.0 + (6 * (scenario.nodes - up)) as f64 / up.max(1) as f64;
+        let rate_max = 4.0 + (6 * lost) as f64 / up.max(1) as f64;
         ensure!(rate <= rate_max, [], "each node sends {rate:.1} datagrams per second at rest");
         for node in self.sim.nodes() {
             let (name, gone) = (&node.config().gossip.name, node.gauges().failed + node.gauges().left);

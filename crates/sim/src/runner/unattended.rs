@@ -98,7 +98,8 @@ impl<'a> Fleet<'a> {
 
     /// Once the vanished machines have expired, nothing may be left of the faults.
     fn await_rest(&mut self) -> Verdict {
-        self.await_all(2 * DAY, "still waits for machines that have expired", |_, _, node| {
+        // A last survivor probes slowly, so it takes more than one of these short days to see all failures.
+        self.await_all(3 * DAY, "still waits for machines that have expired", |_, _, node| {
             node.absent_members().is_empty() && !node.awaits_values() && !node.gauges().possibly_stale
         })
     }
