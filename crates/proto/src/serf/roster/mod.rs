@@ -138,7 +138,9 @@ impl Roster {
         } else if self.get(UNNAMED).is_none_or(|absence| !absence.kind.counts()) {
             self.set(&UNNAMED.into(), Absence::new(AbsenceKind::Unheard, now, None));
         }
-        self.unnamed = count;
+        if mem::replace(&mut self.unnamed, count) != count {
+            self.changed.insert(UNNAMED.into());
+        }
     }
 
     /// A name that is new to this node is probably one of those that it lacks.

@@ -338,3 +338,15 @@ fn renamed_node_is_found_although_its_old_name_has_the_same_address() {
         assert!(sim.until(2 * SECOND, SECOND, |sim| sim.status(1, 0) == Status::Alive));
     }
 }
+
+#[test]
+fn majority_without_snapshots_counts_each_returned_member_once() {
+    let sim = &mut cluster_of(5, |at| Config { snapshot: None, ..config(at) });
+    for _ in 0..3 {
+        (0..5).for_each(|at| sim.kill(at));
+        (0..3).for_each(|at| sim.start(at).unwrap());
+        (0..3).for_each(|at| _ = sim.join(at, (at + 1) % 3));
+
+        assert!(sim.until(10 * SECOND, SECOND, |sim| (0..3).all(|at| status(sim, at).is_confirmed)));
+    }
+}
