@@ -61,13 +61,21 @@ impl Persistence {
         self.clock_step = nanos;
     }
 
-    /// Records a change of the roster. The file gets the system's date, from which the next clock begins.
+    /// Records a change of the roster.
     pub(crate) fn record_absence(&mut self, name: &Name, absence: Option<&Absence>) {
-        let dated = |absence: &Absence| {
-            let date = absence.since.as_nanos().saturating_add_signed(self.clock_step);
-            Absence { since: Instant::from_nanos(date), ..absence.clone() }
-        };
-        self.recorder.set_absence(name, absence.map(dated));
+        self.recorder.set_absence(name, absence.map(|absence| self.dated(absence)));
+    }
+
+    /// Call it before [`Persistence::record_member`] removes the member, because a power failure can cut the file
+    /// between the two lines.
+    pub(crate) fn record_failure(&mut self, name: &Name, absence: &Absence) {
+        self.recorder.write_absence(name, self.dated(absence));
+    }
+
+    /// The file gets the system's date, from which the next clock begins.
+    fn dated(&self, absence: &Absence) -> Absence {
+        let date = absence.since.as_nanos().saturating_add_signed(self.clock_step);
+        Absence { since: Instant::from_nanos(date), ..absence.clone() }
     }
 
     /// Records failed members again, because only the local node is still present. Those that failed last are

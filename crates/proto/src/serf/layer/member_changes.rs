@@ -115,6 +115,8 @@ impl Layer {
     /// Passes a change of the member table on to the other parts and to the driver. `previous` is the member
     /// before a join or an update.
     fn report_change_from(&mut self, previous: Option<Member>, change: &MemberChange) {
+        self.record_in_roster(change);
+
         let cx = &mut self.cx;
         let name = &change.identity.name;
         if let Some(moved) = previous.as_ref().filter(|it| !it.addr.same_socket(&change.identity.addr)) {
@@ -134,6 +136,11 @@ impl Layer {
         self.replica.member_changed(cx, self.members.table(), name);
 
         self.members.log_change(cx, change);
+        if change.kind == MemberEventKind::Failed
+            && let Some(absence) = self.roster.get(name.as_bytes())
+        {
+            self.persistence.record_failure(name, absence);
+        }
         self.persistence.record_member(cx, self.members.table(), change);
         if cx.enforces_roles() {
             self.verified_events.record_changes([name.clone()]);
@@ -142,7 +149,6 @@ impl Layer {
         }
 
         self.recovery.member_changed(cx, change);
-        self.record_in_roster(change);
         if change.is_departure() || change.kind == MemberEventKind::Reap {
             self.sites.set_covered(name, false);
         }

@@ -184,6 +184,14 @@ impl Recorder {
                 _ => _ = self.kept.insert(name.clone()),
             }
         }
+        self.write_absence(name, absence);
+    }
+
+    /// Writes an entry of the roster, unless the file has it already.
+    pub(crate) fn write_absence(&mut self, name: &Name, absence: Absence) {
+        if !self.is_recording() || !record::can_hold(name) {
+            return;
+        }
 
         let stored = self.roster.insert(name.clone(), absence.clone());
         if stored.as_ref() != Some(&absence) {
