@@ -96,12 +96,13 @@ impl Roster {
         let entries = || theirs.entries.iter().take(SENT_BYTES_MAX / ENTRY_BYTES);
 
         let is_same_cluster = theirs.cluster == own.cluster;
-        if is_same_cluster && theirs.is_complete && !own.is_caught_up {
+        let confirmed = (is_same_cluster && theirs.is_complete && !own.is_caught_up).then(|| {
             let counted =
                 entries().filter(|entry| AbsenceKind::parse(entry.kind).is_some_and(AbsenceKind::counts));
-            self.expire_unheard_except(
-                &counted.map(|entry| entry.name).chain(members_in(state)).collect_tree(),
-            );
+            counted.map(|entry| entry.name).chain(members_in(state)).collect_tree()
+        });
+        if let Some(confirmed) = &confirmed {
+            self.expire_unheard_except(confirmed);
         }
         let knows_better = is_same_cluster && own.is_caught_up && !theirs.is_complete;
 
@@ -120,11 +121,18 @@ impl Roster {
                 _ => {}
             }
         }
+
+        // The peer may list members that this node has not added, because they are suspect.
+        if let Some(confirmed) = confirmed.filter(|it| self.unnamed > 0 && !it.contains(UNNAMED)) {
+            let unknown =
+                confirmed.iter().filter(|name| table.get(name).is_none() && self.get(name).is_none());
+            self.set_unnamed(cx.now(), unknown.count().min(self.unnamed));
+        }
         leaves
     }
 
     fn expire_unheard_except(&mut self, confirmed: &BTreeSet<&[u8]>) {
-        let unheard = self.entries.iter().filter(|(_, absence)| absence.kind == AbsenceKind::Unheard);
+        let unheard = self.named().filter(|(_, absence)| absence.kind == AbsenceKind::Unheard);
         for name in Vec::from_iter(unheard.map(|(name, _)| name.clone())) {
             if !confirmed.contains(name.as_bytes()) {
                 self.expire(&name);
