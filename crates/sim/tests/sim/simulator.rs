@@ -308,6 +308,10 @@ fn scenarios_that_once_broke_a_rule_of_values_break_none() {
         28_000_167,
         1_798_616_736,
         1_798_616_917,
+        1_798_801_732,
+        1_798_803_599,
+        1_798_804_705,
+        1_798_808_156,
     ] {
         let result = run_scenario(&Scenario::draw(seed, 9), None);
         assert!(result.is_ok(), "seed {seed}: {result:?}");

@@ -37,7 +37,7 @@ impl Layer {
                     .get(name.as_bytes())
                     .is_some_and(|absence| absence.kind == AbsenceKind::Expired)
                 {
-                    self.replica.expired_member_returned(self.cx.now());
+                    self.replica.expired_member_returned(self.cx.now(), name, table);
                 }
                 let is_listed = |name: &Name| table.get(name.as_bytes()).is_some();
                 self.roster.member_alive(&self.cx, &change.identity, is_listed);

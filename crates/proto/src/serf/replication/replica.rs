@@ -328,8 +328,8 @@ impl Replica {
         self.sets.values.member_left(cx, member);
     }
 
-    pub(crate) fn expired_member_returned(&mut self, now: Instant) {
-        self.sets.values.expired_member_returned(now);
+    pub(crate) fn expired_member_returned(&mut self, now: Instant, name: &Name, table: &Table) {
+        self.sets.values.expired_member_returned(now, name, table);
     }
 
     pub(crate) fn follow_roster(&mut self, cx: &Context, table: &Table, roster: &Roster) {

@@ -45,6 +45,7 @@ impl Values {
     ) -> bool {
         let is_kin = self.meet(cx, table, header);
         self.kinship.record_member(cx, name, header, is_kin);
+        self.reunion.record_digests(cx, name, header.floor > self.kinship.floor());
         is_kin
     }
 

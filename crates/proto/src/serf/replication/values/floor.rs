@@ -10,7 +10,6 @@ use super::{Progress, Values};
 use crate::serf::context::Context;
 use crate::serf::members::table::Table;
 use crate::serf::replication::index::SETTLING;
-use crate::serf::replication::quorum::is_majority;
 use crate::serf::replication::set::check_mark;
 use crate::serf::replication::values::kinship::DISCARDED;
 use crate::serf::replication::values::rounds::{
@@ -23,11 +22,6 @@ use crate::swim::{CommandId, Instant, LoggedName, Name, Severity};
 
 /// The pause between two looks for a round that is due.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Time after the return of expired members in which this node takes their floor, even with the largest store.
-const REUNION_TIME: Duration = Duration::from_secs(10 * 60);
-/// A member that has been in service for this long before that return is on the side of this node.
-const STEADY_TIME: Duration = Duration::from_secs(60);
 
 /// Most names in a log line.
 const NAMES_MAX: usize = 16;
@@ -173,16 +167,8 @@ impl Values {
         })
     }
 
-    pub(crate) fn expired_member_returned(&mut self, now: Instant) {
-        self.reunited_at = Some(now);
-    }
-
-    /// Whether expired members have just returned, and most of the cluster was with this node before.
-    fn outnumbers_returned(&self, now: Instant, table: &Table) -> bool {
-        let Some(at) = self.reunited_at.filter(|at| now.since(*at) < REUNION_TIME) else { return false };
-        let side =
-            self.kinship.present(table).filter(|record| at.since(record.condition().since) >= STEADY_TIME);
-        is_majority(side.count(), self.kinship.count_members(table))
+    pub(crate) fn expired_member_returned(&mut self, now: Instant, name: &Name, table: &Table) {
+        self.reunion.member_returned(now, name, table);
     }
 
     /// Takes the floor of a peer that lacks these keys. A few machines that have gone on alone must not erase what the
@@ -194,7 +180,7 @@ impl Values {
         floor: u64,
         mut unknown: BTreeSet<Name>,
     ) -> Removal {
-        if self.outnumbers_returned(cx.now(), table) {
+        if self.reunion.outnumbers_returned(cx.now(), table, &self.kinship) {
             unknown
                 .retain(|key| self.entries.store().get(key.as_bytes()).is_some_and(|it| it.value.is_none()));
         }

@@ -12,6 +12,7 @@ mod exchange;
 pub(super) mod floor;
 mod handover;
 pub(super) mod kinship;
+mod reunion;
 mod rounds;
 mod status;
 
@@ -67,8 +68,7 @@ pub(super) struct Values {
     handover: Handover,
     rounds: Rounds,
     brought: floor::Brought,
-    /// When a member that had expired last returned. It may have raised a floor without this node.
-    reunited_at: Option<Instant>,
+    reunion: reunion::Reunion,
     reviews: floor::Reviews,
     /// Whether the disk is known to lack values. Even a node without a cluster then needs a peer or an operator.
     has_gaps: bool,
