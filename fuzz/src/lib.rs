@@ -18,10 +18,13 @@ pub mod seeds;
 mod state_file;
 mod trust;
 
+/// What the included files of the command line import from the agent.
+mod command_line {
+    pub(crate) use serfdom_proto::trees::CollectTree;
+}
+
 #[path = "../../crates/proto/tests/proto/serf/any_file.rs"]
 mod any_file;
-#[path = "../../crates/agent/src/support/trees.rs"]
-mod command_line;
 #[path = "../../crates/proto/tests/proto/serf/arbitrary.rs"]
 mod conversation;
 #[allow(dead_code, reason = "the tests of the simulator use more of it")]
