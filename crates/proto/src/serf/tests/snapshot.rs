@@ -97,7 +97,7 @@ fn events_are_recorded_in_order_and_restart_restores_clocks() {
     assert_eq!(
         text(&file),
         "alive: me 10.0.0.1:7946\nevent-clock: 42\nquery-clock: 50\nalive: foo 10.0.0.2:5000\n\
-         clock: 100\nnot-alive: foo\nalive: foo 10.0.0.2:5000\n\
+         clock: 100\n# roster 1: failed 1000 0 0 10.0.0.2:5000 foo\nnot-alive: foo\nalive: foo 10.0.0.2:5000\n\
          # roster 1: failed 1000 0 0 10.0.0.2:5000 foo\nalive: foo 10.0.0.2:5000\n"
     );
     for _ in 0..2 {
@@ -289,7 +289,8 @@ fn last_failed_members_stay_in_file_until_a_member_joins() {
     bench.dead("b", "me");
     bench.record(&mut file);
     assert_eq!(known(&file), ["a", "b", "me"], "without members that left");
-    assert!(text(&file).contains("not-alive: b\nalive: b 10.0.0.2:7946\nalive: a 10.0.0.2:7946\n"));
+    let lines: String = text(&file).split_inclusive('\n').filter(|line| !line.starts_with('#')).collect();
+    assert!(lines.contains("not-alive: b\nalive: b 10.0.0.2:7946\nalive: a 10.0.0.2:7946\n"));
     // The node has reaped these members. They stay in the file, so that a restarted node can contact them.
     bench.wait(Duration::from_secs(25 * 3600));
     bench.record(&mut file);
