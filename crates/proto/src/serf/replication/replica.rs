@@ -409,6 +409,10 @@ impl Replica {
         seeds: impl Fn(&Context) -> Option<Seeds>,
     ) {
         self.sync.advance(cx, table, &self.sets);
+        // The disk counts these values as complete, so a node that meets peers later must not need a reboot to serve them.
+        if self.is_confirmed(cluster) && self.sets.values.has_values() {
+            self.sync.record_copy();
+        }
         // The roster of an established node knows the cluster better than a join list does.
         let is_established = self.sets.values.is_established();
         let seeds = |cx: &Context| if is_established { Some(Seeds::default()) } else { seeds(cx) };

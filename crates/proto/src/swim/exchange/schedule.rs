@@ -13,6 +13,9 @@ use crate::swim::timer::Timer;
 /// directly.
 const GROWTH_MIN: usize = 2;
 
+/// Probe intervals after which a suspect that is alive has usually refuted.
+const REFUTATION_INTERVALS: u32 = 5;
+
 /// The factor of the time between push/pulls for `n` nodes: 1 for up to 32, and 1 more for each doubling.
 pub fn push_pull_scale(n: usize) -> u32 {
     1 + n.div_ceil(32).next_power_of_two().ilog2()
@@ -54,6 +57,15 @@ impl PushPullSchedule {
         }
     }
 
+    /// Brings the next push/pull forward, because a peer has listed a suspect that this node does not know. Suspects are not
+    /// added, and the refutation may pass this node by while its own join is still spreading.
+    pub(crate) fn advance_for_unknown_suspect(&self, env: &mut Env) {
+        let due = env.now() + env.config().probe_interval.saturating_mul(REFUTATION_INTERVALS);
+        if !env.config().push_pull_interval.is_zero() {
+            bring_forward(env, due);
+        }
+    }
+
     /// Measures growth from the current number of members.
     pub(crate) fn reset_growth(&mut self, members: &Members) {
         self.known_before = members.known();
@@ -91,10 +103,14 @@ impl PushPullSchedule {
             self.is_unsettled = true;
             // Further growth must not postpone the push/pull.
             let due = soon(env);
-            if env.timers.get(&Timer::PushPull).is_none_or(|(set, ())| set > due) {
-                env.timers.set(Timer::PushPull, due);
-            }
+            bring_forward(env, due);
         }
+    }
+}
+
+fn bring_forward(env: &mut Env, due: Instant) {
+    if env.timers.get(&Timer::PushPull).is_none_or(|(set, ())| set > due) {
+        env.timers.set(Timer::PushPull, due);
     }
 }
 

@@ -163,6 +163,10 @@ impl Gossip {
             State::Alive => return self.apply_alive(cx, &claim),
             // Dead members become suspect first, so that they can refute.
             State::Suspect | State::Dead => {
+                if claim.state == State::Suspect && self.view.members().find(claim.name).is_none() {
+                    self.push_pulls.advance_for_unknown_suspect(&mut self.env);
+                }
+
                 let me = self.env.config().name.clone();
                 self.apply_suspect(cx, &Accusation { from: me.as_bytes(), ..by_itself });
             }

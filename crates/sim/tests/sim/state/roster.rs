@@ -6,6 +6,7 @@ use std::time::Duration;
 use serfdom_proto::serf::snapshot::Replay;
 use serfdom_proto::serf::state::{Decision, Obstacle, StateError, Write};
 use serfdom_proto::serf::{Command, Config, Readiness, Status};
+use serfdom_proto::swim::State;
 use serfdom_sim::{NodeIndex, Sim};
 
 use crate::state::waits::{force_leave, report_silent_seeds};
@@ -349,4 +350,30 @@ fn majority_without_snapshots_counts_each_returned_member_once() {
 
         assert!(sim.until(10 * SECOND, SECOND, |sim| (0..3).all(|at| status(sim, at).is_confirmed)));
     }
+}
+
+#[test]
+fn member_that_was_suspect_during_a_join_is_listed_soon_after_its_refutation() {
+    let rare_push_pulls = |at| {
+        let mut config = config(at);
+        config.gossip.push_pull_interval = DAY;
+        config
+    };
+    let sim = &mut cluster_of(2, rare_push_pulls);
+    sim.network.partitions.insert(1, 1);
+    let is_suspect = |sim: &Sim| sim.gossip_member(0, 1).unwrap().state == State::Suspect;
+    assert!(sim.until(10 * SECOND, SECOND / 100, is_suspect));
+
+    let new = sim.add(rare_push_pulls(2)).unwrap();
+    sim.join(new, 0);
+    sim.run(SECOND / 10);
+
+    // The new member misses the gossip with the refutation.
+    sim.network.partitions = [(new, 1)].into();
+    sim.join(1, 0);
+    sim.run(2 * SECOND);
+    sim.network.heal();
+    assert_eq!((is_suspect(sim), sim.status(new, 1)), (false, Status::None));
+
+    assert!(sim.until(10 * SECOND, SECOND, |sim| sim.status(new, 1) == Status::Alive));
 }

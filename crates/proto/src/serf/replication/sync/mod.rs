@@ -161,6 +161,10 @@ impl Synchronizer {
         self.catch_up.record_copy();
     }
 
+    pub(super) fn record_copy(&mut self) {
+        self.catch_up.record_copy();
+    }
+
     pub(super) fn doubt_values(&mut self, is_complete: bool) {
         self.catch_up.doubt_values(is_complete);
     }

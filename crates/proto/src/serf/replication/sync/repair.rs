@@ -164,7 +164,10 @@ impl Repairs {
 
     fn pause(&self, cx: &Context) -> Duration {
         let gossip = &cx.config().gossip;
-        let usual = Backoff::doubling(gossip.probe_timeout / PAUSE_PART, DOUBLINGS_MAX).after(self.fruitless);
+        // The earlier repairs could not bring the state of a member that this node did not list yet.
+        let fruitless =
+            if self.has_new_members(cx) { self.fruitless.min(FAILED_DOUBLINGS_MAX) } else { self.fruitless };
+        let usual = Backoff::doubling(gossip.probe_timeout / PAUSE_PART, DOUBLINGS_MAX).after(fruitless);
         // While members arrive, their states follow the push/pulls.
         let in_surge = match self.set {
             Set::MemberStates if cx.strain.is_growing => gossip.stream_timeout,
