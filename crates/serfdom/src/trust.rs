@@ -40,14 +40,16 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use ring::digest::{Context, SHA256};
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
-use serfdom_proto::serf::state::Write;
+use serfdom_proto::serf::state::{Entry, Write};
 pub use serfdom_proto::serf::trust::{
     AdminKey, Credential, Invitation, Right, Role, Status, TrustError, VerifiedMember,
 };
 use serfdom_proto::serf::trust::{Record, Signatures};
 use serfdom_proto::serf::{Command, Failure, Node, Outcome, UserEvent};
 use serfdom_proto::swim::Name;
+use serfdom_proto::wire::encrypt::Key;
 use zeroize::Zeroizing;
 
 use crate::driver::Driver;
@@ -119,6 +121,15 @@ pub fn read_credential(text: &str) -> Result<Credential, TrustError> {
     Credential::from_text(&Ed25519, text)
 }
 
+/// Names a gossip key without revealing it.
+#[doc(hidden)]
+pub fn key_fingerprint(key: &Key) -> u64 {
+    let mut hash = Context::new(&SHA256);
+    hash.update(b"serfdom gossip key 1");
+    hash.update(key.as_bytes());
+    u64::from_be_bytes(*hash.finish().as_ref().first_chunk().expect("a hash has 32 bytes"))
+}
+
 impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Reads the roles and the verified members, and changes roles and invitations.
     pub fn trust(&self) -> Trust<'_> {
@@ -128,8 +139,10 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 
 /// The roles and invitations of a cluster. Returned by [`Serf::trust`].
 ///
-/// A change needs a node with the role `admin` that has caught up. That node first signs the values anew that the change
-/// would make invalid, so none is lost. The change returns their keys: a thief may have written them.
+/// Any node can invite. The other changes need a node with the role `admin` that has caught up. Before it takes a right away,
+/// that node signs the affected values again and waits until its live peers have stored them. The change returns their keys,
+/// because a thief may have written them. A member keeps any value that the admin has missed, and reports it in its
+/// [status](crate::proto::serf::state::Status::retained).
 ///
 /// # Panics
 /// Each method panics if a [callback](Serf#callbacks) of this node calls it.
@@ -201,13 +214,15 @@ impl Trust<'_> {
         self.add_record(admin.revoke(invitation)).await
     }
 
-    /// Frees the room of the deletions that are older than their retention, and signs all unsigned values. A member that
-    /// is down loses those of its writes that are as old, and that this node has not received.
+    /// Frees the room of the deletions that are older than their retention, and signs the values of this node that lack a
+    /// valid signature. A member that is down can lose an equally old write of a deleted key. If the collections have
+    /// forgotten more than 16,000 keys, that applies to any new key.
     ///
     /// # Errors
-    /// Those of [`Trust::define_role`].
+    /// Those of [`Trust::define_role`], or a live member has not confirmed that it has the same values.
     pub async fn collect(self, admin: &AdminKey) -> Result<Vec<String>, Error> {
-        self.add_record(admin.raise_floor(self.next_floor(&self.required_status()?))).await
+        let (stamp, keys) = self.plan_collection(&self.required_status()?);
+        self.add_record(admin.collect(stamp, &keys)).await
     }
 
     fn required_status(self) -> Result<Status, Error> {
@@ -218,6 +233,31 @@ impl Trust<'_> {
     #[doc(hidden)]
     pub fn records_digest(self) -> u64 {
         self.driver.read(Node::records_digest)
+    }
+
+    /// See [`Node::settled_records_digest`].
+    #[doc(hidden)]
+    pub fn settled_records_digest(self) -> u64 {
+        self.driver.read(Node::settled_records_digest)
+    }
+
+    /// All records but the floor.
+    #[doc(hidden)]
+    pub fn records(self) -> Vec<Record> {
+        self.driver.read(Node::records)
+    }
+
+    /// The arguments of [`AdminKey::collect`] for the next collection.
+    #[doc(hidden)]
+    pub fn plan_collection(self, status: &Status) -> (u64, Vec<u8>) {
+        let until = self.next_floor(status);
+        self.driver.read(|node| node.plan_collection(until)).unwrap_or_default()
+    }
+
+    /// The [retained values](Node::retained_values) after a key, as long as they `fit`.
+    #[doc(hidden)]
+    pub fn retained_values(self, after: &str, fit: impl FnMut(&Entry) -> bool) -> Vec<Entry> {
+        self.driver.read(|node| node.retained_values(after).take_while(fit).collect())
     }
 
     /// The stamp for the next version of a role.
@@ -240,7 +280,24 @@ impl Trust<'_> {
     /// Those of [`Trust::revoke`].
     #[doc(hidden)]
     pub async fn add_record(self, record: Record) -> Result<Vec<String>, Error> {
-        let write = Write::record(record);
+        self.write(Write::record(record)).await
+    }
+
+    /// Adds the records of a backup or of a peer, and waits until the disk has them.
+    ///
+    /// # Errors
+    /// Another admin key has signed one, or the node has no credential, cannot store them, or has shut down.
+    #[doc(hidden)]
+    pub async fn merge_records(self, records: Vec<Record>) -> Result<(), Error> {
+        self.write(Write::records(records)).await.map(drop)
+    }
+
+    /// Runs the write of a record or an adoption. Returns the keys of the values that it has signed.
+    ///
+    /// # Errors
+    /// Those of [`Trust::revoke`] and [`Trust::collect`].
+    #[doc(hidden)]
+    pub async fn write(self, write: Write) -> Result<Vec<String>, Error> {
         match self.driver.requests().execute(|id| Command::Write { id, write }).await? {
             Outcome::Rewritten(keys) => Ok(keys.iter().map(Name::to_string).collect()),
             _ => Ok(Vec::new()),

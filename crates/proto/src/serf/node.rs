@@ -2,6 +2,7 @@
 //!
 //! The node routes inputs and commands to the two layers. It runs the tasks that need both of them.
 
+mod admin;
 mod trust;
 
 use alloc::boxed::Box;

@@ -1,10 +1,13 @@
 //! A write that has passed its checks, on its way from its batch to its copies.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::serf::state::entry::Entry;
+use crate::serf::state::record_write::RecordWrite;
 use crate::serf::state::write::{Operation, Repetition};
+use crate::serf::trust::TrustError;
 use crate::swim::{CommandId, Name};
 
 /// A write that has passed its checks.
@@ -26,6 +29,10 @@ pub(super) enum Sequel {
     Copies,
     /// It continues in a later batch.
     Rest(Operation),
+    /// It continues after a comparison with the live peers.
+    Comparison(Box<RecordWrite>),
+    /// It fails.
+    Refused(TrustError),
     /// Its record is in effect, and the values with these keys are written anew.
     Rewritten(Vec<Name>),
 }

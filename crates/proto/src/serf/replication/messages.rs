@@ -171,7 +171,7 @@ impl<'a> WireEntry<'a> {
             == (stored.flags, stored.value.is_none(), stored.bytes());
         let has_proof =
             self.proof.is_empty() || Some(self.proof) == stored.proof.as_ref().map(Proof::as_bytes);
-        self.stamp < stored.stamp || (self.stamp == stored.stamp && has_content && has_proof)
+        self.stamp < stored.written_at() || (self.stamp == stored.stamp && has_content && has_proof)
     }
 
     /// The entry shares the name of its writer with the member list.

@@ -23,7 +23,9 @@ pub(super) fn spread(cx: &mut Context, set: Set, entry: &Entry, previous: Option
     }
 
     // A step has no subject: a receiver needs all steps, so none may replace another.
-    if let Some(step) = previous.map(|previous| encode_step(cx, set, entry, previous))
+    // It has no flags either, which the proof of its result covers.
+    if entry.flags == 0
+        && let Some(step) = previous.map(|previous| encode_step(cx, set, entry, previous))
         && step.len() <= room
     {
         return gossip(cx, set, None, step);

@@ -11,6 +11,7 @@ use crate::serf::replication::store::Store;
 use crate::serf::state::Write;
 use crate::serf::state::entry::Entry;
 use crate::serf::state::limits::KEY_MAX;
+use crate::serf::state::record_write::RecordWrite;
 use crate::serf::state::write::Operation;
 use crate::serf::trust::record::{Content, RECORD_MAX};
 use crate::serf::trust::records::Need;
@@ -102,27 +103,44 @@ impl RecordSet {
             Operation::DeletePrefix(prefix) => {
                 cx.authorize_own("value", Need::Prefix(Right::Value, prefix.as_bytes()))
             }
-            Operation::Record(write) => self.authorize_record(cx, &write.record),
-            Operation::Flush | Operation::MemberState(_) | Operation::Deletions(_) => Ok(()),
+            Operation::Record(write) => self.authorize_record(cx, write),
+            Operation::Flush
+            | Operation::MemberState(_)
+            | Operation::Deletions(_)
+            | Operation::Records(_) => Ok(()),
         }
     }
 
-    fn authorize_record(&self, cx: &Context, record: &trust::Record) -> Result<(), TrustError> {
+    pub(super) fn authorize_record(&self, cx: &Context, write: &RecordWrite) -> Result<(), TrustError> {
         let verifier = cx.verifier.as_ref().ok_or(TrustError::NoCredential)?;
-        let entry = Entry::of_record(record);
-        check_record(verifier.credential(), &entry)?;
-        verifier.authorize_own(Need::Admin)?;
-
-        if record.content() == Some(Content::Revocation(verifier.id())) {
-            return Err(TrustError::OwnInvitation);
+        let entry = write.record.as_ref().map(Entry::of_record);
+        entry.iter().try_for_each(|entry| check_record(verifier.credential(), entry))?;
+        if write.signs_values() {
+            verifier.authorize_own(Need::Admin)?;
         }
-        match self.store.get(entry.key.as_bytes()) {
-            Some(stored) if stored.supersedes(&entry) => Err(TrustError::Outdated),
+
+        let Some(entry) = entry else { return Ok(()) };
+        let stored = self.store.get(entry.key.as_bytes());
+        let has_changed = write.base.is_some_and(|base| base != stored.map_or(0, |stored| stored.stamp));
+        match write.content() {
+            Some(Content::Revocation(id)) if id == verifier.id() => Err(TrustError::OwnInvitation),
+            Some(Content::Floor(floor)) if !floor.includes(&verifier.records.floor) => {
+                Err(TrustError::Outdated)
+            }
+            _ if has_changed || stored.is_some_and(|stored| stored.supersedes(&entry)) => {
+                Err(TrustError::Outdated)
+            }
             _ => Ok(()),
         }
     }
 
-    pub(super) fn status(&self, cx: &Context, verifier: &Verifier, invalid_values: usize) -> trust::Status {
+    pub(super) fn status(
+        &self,
+        cx: &Context,
+        verifier: &Verifier,
+        invalid_values: usize,
+        auditing: Vec<Name>,
+    ) -> trust::Status {
         let records = &verifier.records;
         let roles = self.store.with_prefix(trust::record::ROLE_PREFIX.as_bytes());
 
@@ -133,7 +151,9 @@ impl RecordSet {
             roles: records.roles.values().cloned().collect(),
             invitations: records.invitations.values().cloned().collect(),
             revoked: records.revoked.iter().copied().collect(),
-            collected_until: (records.floor > 0).then_some(records.floor),
+            collected_until: (records.floor.stamp > 0).then_some(records.floor.stamp),
+            auditing,
+            intents: records.intents.values().cloned().collect(),
             invalid_values,
             refusals: verifier.refusals(cx.now()),
             digest: self.store.index().digest(),

@@ -1,8 +1,10 @@
 //! [`Replica`]: the coordinator of the replicated state of one node.
 //!
 //! This file has its reads, writes, decisions and deadlines. `receive` routes messages, `digests` sends and compares
-//! digests, `trust` passes new records on, and `restarts` has what a node leaves to its successor.
+//! digests, `trust` passes new records on, `admin` prepares those of this node, and
+//! `restarts` has what a node leaves to its successor.
 
+mod admin;
 mod digests;
 mod receive;
 mod restarts;
@@ -165,7 +167,8 @@ impl Replica {
     }
 
     pub(crate) fn status(&self, cx: &Context, table: &Table, cluster: Cluster) -> Status {
-        self.sets.values.status(cx, table, self.progress(cluster), self.sync.lag(cx.now()))
+        let status = self.sets.values.status(cx, table, self.progress(cluster), self.sync.lag(cx.now()));
+        Status { retained_elsewhere: self.retainers(cx, table).cloned().collect(), ..status }
     }
 
     /// Adds the sizes of the sets, and their condition.
@@ -223,7 +226,7 @@ impl Replica {
         }
         if write.reads_values() {
             self.check_caught_up(cx, table, cluster, Set::Values)?;
-            // The values of a disk may be old, and a record would drop the newer ones.
+            // The values of a disk may be old, and a record would leave the newer ones without a signature.
             if matches!(write.operation, Operation::Record(_)) && !self.is_confirmed(cluster) {
                 return Err(StateError::NotCaughtUp);
             }
@@ -232,7 +235,7 @@ impl Replica {
     }
 
     fn stamping(&self, cx: &Context) -> Stamping {
-        let collected = cx.verifier.as_ref().map_or(0, |verifier| verifier.records.floor);
+        let collected = cx.verifier.as_ref().map_or(0, |verifier| verifier.records.floor.stamp);
         let floor = self.sets.values.effective_floor(self.sync.new_floor()).max(collected);
         Stamping { date: self.sets.values.date(cx.now()), floor }
     }
@@ -425,7 +428,7 @@ impl Replica {
         if self.sync.take_news() && table.present() > SMALL_CLUSTER {
             self.inform_peers(cx, table, INFORMED_PEERS);
         }
-        if let Some(removal) = self.sets.values.drop_invalid_values(cx, is_caught_up) {
+        if let Some(removal) = self.sets.values.drop_collected(cx, is_caught_up) {
             self.store_removal(cx, removal);
         }
         for record in self.sets.values.take_survey(cx, table) {
@@ -442,6 +445,8 @@ impl Replica {
             self.apply(cx, batch);
             self.advance_rounds(cx, table, cluster);
         }
+        self.advance_preparations(cx, table);
+        self.announce_flags(cx, false, table.present() > 1);
         self.sets.values.send_due_copies(cx, table);
 
         if self.sets.values.handover().has_begun() || self.sets.values.handover().flushes() > 0 {

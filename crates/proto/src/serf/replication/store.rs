@@ -22,6 +22,8 @@ pub(super) const COMPARED_MAX: usize = 4096;
 #[derive(Debug, Default)]
 pub(crate) struct Store {
     entries: BTreeMap<Name, Entry>,
+    /// The older entries that the index and the peers get in place of hidden ones.
+    stand_ins: BTreeMap<Name, Entry>,
     index: Index,
     usage: Usage,
 }
@@ -99,6 +101,7 @@ impl Store {
 
     /// Stores an entry, in place of the one with its key. Returns that one.
     pub(super) fn insert(&mut self, entry: Entry) -> Option<Entry> {
+        self.stand_ins.remove(&entry.key);
         self.index.insert(&entry);
         self.usage = self.usage.after(None, Some(&entry));
 
@@ -111,22 +114,34 @@ impl Store {
     pub(super) fn remove(&mut self, key: &Name) -> Option<Entry> {
         let old = self.entries.remove(key)?;
         self.usage = self.usage.after(Some(&old), None);
+        self.stand_ins.remove(key);
         self.index.remove(key);
         Some(old)
     }
 
-    /// Hides an entry, or shows it again. Returns whether that is a change.
+    /// Hides an entry or shows it again, without a stand-in. Returns whether that is a change.
     pub(super) fn set_visible(&mut self, key: &Name, is_visible: bool) -> bool {
         let Some(entry) = self.entries.get(key) else { return false };
+        let had_stand_in = self.stand_ins.remove(key).is_some();
         if !is_visible {
             return self.index.remove(key);
         }
 
-        let is_hidden = !self.index.contains(key);
+        let is_hidden = had_stand_in || !self.index.contains(key);
         if is_hidden {
             self.index.insert(entry);
         }
         is_hidden
+    }
+
+    pub(super) fn stand_in(&self, key: &[u8]) -> Option<&Entry> {
+        self.stand_ins.get(key)
+    }
+
+    /// Shows an entry to peers in place of the hidden one of its key.
+    pub(super) fn set_stand_in(&mut self, entry: Entry) {
+        self.index.insert(&entry);
+        self.stand_ins.insert(entry.key.clone(), entry);
     }
 
     /// The visible entries in the spans whose hashes are not `known`. That list must be sorted.
@@ -140,7 +155,7 @@ impl Store {
                 break;
             }
             if known.binary_search(&indexed.hash).is_err() {
-                let entry = &self.entries[indexed.key];
+                let entry = self.stand_ins.get(indexed.key).unwrap_or_else(|| &self.entries[indexed.key]);
                 bytes += entry.size() + entry.writer.as_bytes().len();
                 page.entries.push(entry);
             }

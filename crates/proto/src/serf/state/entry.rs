@@ -6,7 +6,7 @@ use core::hash::Hasher;
 use crate::serf::state::limits::WRITER_MAX;
 use crate::serf::trust::proof::Statement;
 use crate::serf::trust::record::RECORD_SET;
-use crate::serf::trust::{Proof, Record};
+use crate::serf::trust::{Credential, Proof, Record};
 use crate::swim::{Instant, Name};
 
 /// No clock gives a higher stamp. Only a faulty peer does.
@@ -48,6 +48,28 @@ impl Entry {
     pub(crate) fn of_record(record: &Record) -> Self {
         let Record { key, stamp, value, proof } = record.clone();
         Self { proof: Some(proof), ..Self::new(key, stamp, 0, value) }
+    }
+
+    pub(crate) fn to_record(&self) -> Option<Record> {
+        let Self { key, stamp, value, proof, .. } = self.clone();
+        Some(Record { key, stamp, value, proof: proof? })
+    }
+
+    /// The same write with another signer, and with a stamp above `above`. The time of its proof keeps the stamp of the
+    /// write, so that signing is not taken for writing.
+    pub(crate) fn signed_again(self, signer: &Credential, set: u8, above: u64) -> Self {
+        let written_at = self.written_at();
+        let entry = Self { stamp: self.stamp.max(above).saturating_add(1), ..self };
+        let proof = signer.sign(written_at.saturating_add(1), entry.statement(set), &[]);
+        Self { proof: Some(proof), ..entry }
+    }
+
+    /// The stamp that the entry had before it was [signed again](Self::signed_again).
+    pub(crate) fn written_at(&self) -> u64 {
+        match self.proof.as_ref().map(Proof::time) {
+            Some(time) if time > self.time => self.stamp.min(time - 1),
+            _ => self.stamp,
+        }
     }
 
     /// What the proof of an entry in this set covers.
@@ -100,7 +122,20 @@ impl Entry {
     }
 
     fn rank(&self) -> impl Ord {
-        (self.stamp, self.value.is_none(), self.value.as_deref(), self.flags, self.signer())
+        (self.rank_of_write(), self.stamp, self.signer())
+    }
+
+    fn rank_of_write(&self) -> impl Ord {
+        (self.written_at(), self.value.is_none(), self.value.as_deref(), self.flags)
+    }
+
+    /// Like [`Entry::supersedes`], but a new signature does not count.
+    pub(crate) fn is_later_than(&self, other: &Self) -> bool {
+        self.rank_of_write() > other.rank_of_write()
+    }
+
+    pub(crate) fn is_same_write(&self, other: &Self) -> bool {
+        self.rank_of_write() == other.rank_of_write()
     }
 
     /// What two valid proofs of equal entries can differ in. The rights of a role depend on it.

@@ -14,6 +14,7 @@ mod history;
 pub(super) mod limits;
 mod lineage;
 pub(super) mod member_state;
+pub(super) mod record_write;
 mod status;
 mod stored;
 pub(super) mod write;

@@ -44,6 +44,11 @@ pub struct Status {
     pub wrong_clocks: Vec<(Name, i64)>,
     /// The values that the node has given up since its start; see [`Stored::dropped`](super::Stored::dropped).
     pub dropped: u64,
+    /// The values and deletions that this node accepted before their writer lost its right. It serves them, but no peer
+    /// receives them until an admin signs them.
+    pub retained: usize,
+    /// The members that retain other values than this node. While there are some, its copy may be incomplete.
+    pub retained_elsewhere: Vec<Name>,
 }
 
 /// Why a cluster does not forget its deletions.

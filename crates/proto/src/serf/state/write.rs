@@ -7,10 +7,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::serf::state::entry::Entry;
+use crate::serf::state::record_write::RecordWrite;
 use crate::serf::trust::Record;
-use crate::serf::trust::record::Content;
-use crate::serf::trust::records::Records;
-use crate::swim::{Instant, Name};
+use crate::swim::Instant;
 
 /// How long a write waits for its copies by default.
 const COPIES_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,28 +57,8 @@ pub(crate) enum Operation {
     /// The rest of a deleted prefix. Each deletion has the stamp of the entry that it replaces.
     Deletions(Vec<Entry>),
     Record(Box<RecordWrite>),
-}
-
-/// The addition of a record. The node first writes the values anew that it makes invalid, then the record, and then the
-/// values that have arrived meanwhile.
-#[derive(Debug, Clone)]
-pub(crate) struct RecordWrite {
-    pub(crate) record: Record,
-    pub(crate) stage: RecordStage,
-    /// The records at the start. A value that was invalid then stays so.
-    pub(crate) before: Records,
-    /// The entries that are left to write anew in this stage.
-    pub(crate) pending: Vec<Entry>,
-    /// The keys of the live values that are written anew.
-    pub(crate) keys: Vec<Name>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RecordStage {
-    New,
-    Before,
-    Stored,
-    After,
+    /// Records that need no preparation, because another node has published them.
+    Records(Vec<Record>),
 }
 
 impl Write {
@@ -118,10 +97,30 @@ impl Write {
     /// Adds a record of the admin key. The write ends with [`Outcome::Rewritten`](crate::serf::Outcome::Rewritten).
     #[doc(hidden)]
     pub fn record(record: Record) -> Self {
-        let before = Records::default();
-        let write =
-            RecordWrite { record, stage: RecordStage::New, before, pending: Vec::new(), keys: Vec::new() };
-        Self::new(Operation::Record(Box::new(write)))
+        Self::new(Operation::Record(RecordWrite::new(record)))
+    }
+
+    /// Like [`Write::record`]. It fails unless the stored record of its key still has the stamp `base`, or 0 if there was
+    /// none. A collection that `is_forced` goes on although a peer may have other values.
+    #[doc(hidden)]
+    pub fn record_with(record: Record, base: Option<u64>, is_forced: bool) -> Self {
+        let mut write = RecordWrite::new(record);
+        (write.base, write.is_forced) = (base, is_forced);
+        Self::new(Operation::Record(write))
+    }
+
+    /// Adds the records of a backup or of a peer, and ends when the disk has all records. Any member may do that. It skips
+    /// outdated records and floors.
+    #[doc(hidden)]
+    pub fn records(records: Vec<Record>) -> Self {
+        Self::new(Operation::Records(records))
+    }
+
+    /// Signs the [retained values](crate::serf::Node::retained_values) of any member, unless this node has later ones. It
+    /// ends like [`Write::record`].
+    #[doc(hidden)]
+    pub fn adopt(entries: Vec<Entry>) -> Self {
+        Self::new(Operation::Record(Box::new(RecordWrite { pending: entries, ..RecordWrite::default() })))
     }
 
     /// Names the client for which this node writes. The [writer](Entry::writer) of a shared value then ends with it.
@@ -182,7 +181,7 @@ impl Write {
     pub(crate) fn reads_values(&self) -> bool {
         match &self.operation {
             Operation::DeletePrefix(_) => true,
-            Operation::Record(write) => !matches!(write.record.content(), Some(Content::Invitation(_))),
+            Operation::Record(write) => write.signs_values(),
             _ => false,
         }
     }

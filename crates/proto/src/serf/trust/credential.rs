@@ -9,9 +9,10 @@ use base64ct::{Base64UrlUnpadded, Encoding};
 use zeroize::Zeroizing;
 
 use crate::serf::trust::error::TrustError;
+use crate::serf::trust::floor::Floor;
 use crate::serf::trust::proof::{ADMIN_ID, Proof, Scheme, Signatures, Statement, id_of};
 use crate::serf::trust::record::{
-    Content, INVITATION_STAMP, Invitation, RECORD_MAX, REVOCATION_STAMP, Record, statement_of,
+    Content, INVITATION_STAMP, Intent, Invitation, RECORD_MAX, REVOCATION_STAMP, Record, statement_of,
 };
 use crate::serf::trust::role::{Right, Role, covers_name, is_pattern};
 use crate::swim::Name;
@@ -118,7 +119,31 @@ impl AdminKey {
     /// Signs that values and deletions up to this stamp are invalid.
     #[doc(hidden)]
     pub fn raise_floor(&self, floor: u64) -> Record {
-        self.sign(&Content::Floor(floor), floor)
+        self.collect(floor, &[])
+    }
+
+    /// Signs the result of [`Node::plan_collection`](crate::serf::Node::plan_collection).
+    #[doc(hidden)]
+    pub fn collect(&self, stamp: u64, keys: &[u8]) -> Record {
+        self.sign(&Content::Floor(Floor::read(stamp, keys)), stamp)
+    }
+
+    /// Signs that a role no longer exists.
+    #[doc(hidden)]
+    pub fn delete_role(&self, name: &str, stamp: u64) -> Record {
+        self.sign(&Content::DeletedRole(name.into()), stamp)
+    }
+
+    /// Signs that a revocation has begun.
+    #[doc(hidden)]
+    pub fn begin_revocation(
+        &self,
+        invitation: u64,
+        names: &str,
+        exposed_keys: Vec<u64>,
+        stamp: u64,
+    ) -> Record {
+        self.sign(&Content::Intent(Intent { invitation, names: names.into(), exposed_keys, stamp }), stamp)
     }
 
     fn sign(&self, content: &Content, stamp: u64) -> Record {

@@ -87,15 +87,21 @@ pub enum TrustError {
          change the admin key"
     )]
     StoredForOtherCluster,
-    /// The stored state has this many values that the node would drop, and no collection has signed them.
+    /// The stored state has this many values that peers would refuse, and no collection has signed them.
     #[error(
-        "the data directory has {0} unsigned values, which would be dropped: set trust_audit until `serf trust collect` has \
+        "the data directory has {0} unsigned values, which peers would refuse: set trust_audit until `serf trust collect` has \
          signed them, or use an empty directory"
     )]
     UnsignedValues(usize),
     /// A name, a pattern or an encoded key is invalid. The text has the remedy.
     #[error("{}", Escaped(.0))]
     Invalid(String),
+    /// This member may have values that the collecting node lacks.
+    #[error(
+        "nothing was collected, because '{}' has not confirmed that it has the same values: run `serf status`, and try again",
+        LoggedName(.0.as_bytes())
+    )]
+    NotAgreed(Name),
 }
 
 impl TrustError {

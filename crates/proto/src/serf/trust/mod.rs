@@ -8,6 +8,7 @@
 
 mod credential;
 mod error;
+pub(super) mod floor;
 pub(super) mod proof;
 pub(super) mod record;
 pub(super) mod records;
@@ -20,7 +21,7 @@ pub use error::TrustError;
 pub use proof::{Proof, Signatures};
 pub use record::Invitation;
 #[doc(hidden)]
-pub use record::Record;
+pub use record::{Intent, Record};
 pub use role::{Right, Role};
 #[doc(hidden)]
 pub use role::{covers_name, covers_prefix, is_pattern};

@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use crate::serf::trust::floor::Floor;
 use crate::serf::trust::proof::{Proof, PublicKey, Statement, id_of};
 use crate::serf::trust::role::{Right, Role};
 use crate::swim::Name;
@@ -25,7 +26,8 @@ pub(super) const REVOCATION_STAMP: u64 = u64::MAX / 2;
 
 pub(crate) const ROLE_PREFIX: &str = "role/";
 const INVITATION_PREFIX: &str = "invitation/";
-const FLOOR_KEY: &str = "floor";
+const INTENT_PREFIX: &str = "revoking/";
+pub(crate) const FLOOR_KEY: &str = "floor";
 
 messages! {
     struct WireRole<'a> {
@@ -42,6 +44,12 @@ messages! {
         key: &'a [u8] = K,
         names: &'a [u8] = N,
         role: &'a [u8] = R,
+    }
+
+    struct WireIntent<'a> {
+        names: &'a [u8] = N,
+        /// 8 bytes for each fingerprint.
+        keys: &'a [u8] = K,
     }
 
     struct WireRecord<'a> {
@@ -66,15 +74,30 @@ pub struct Invitation {
     pub(crate) key: PublicKey,
 }
 
+/// What an admin has set out to revoke. It precedes the revocation, so every member can tell whether that was finished.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Intent {
+    /// The ID of the invitation.
+    pub invitation: u64,
+    /// Its names, which the revocation does not keep.
+    pub names: String,
+    /// The fingerprints of the gossip keys that must be replaced.
+    pub exposed_keys: Vec<u64>,
+    /// The stamp of the record.
+    pub stamp: u64,
+}
+
 /// What a record declares.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Content {
     Role(Role),
+    DeletedRole(String),
     Invitation(Invitation),
     /// The invitation with this ID has ended.
     Revocation(u64),
-    /// Values and deletions up to this stamp are invalid.
-    Floor(u64),
+    Intent(Intent),
+    Floor(Floor),
 }
 
 impl Content {
@@ -82,10 +105,16 @@ impl Content {
     pub(crate) fn read(key: &[u8], stamp: u64, value: Option<&[u8]>) -> Option<Self> {
         let key = str::from_utf8(key).ok()?;
         if key == FLOOR_KEY {
-            return Some(Self::Floor(stamp));
+            return Some(Self::Floor(Floor::read(stamp, value.unwrap_or_default())));
         }
         if let Some(name) = key.strip_prefix(ROLE_PREFIX) {
-            return read_role(name, value?).map(Self::Role);
+            return match value {
+                Some(value) => read_role(name, value).map(Self::Role),
+                None => (name != Role::ADMIN).then(|| Self::DeletedRole(name.into())),
+            };
+        }
+        if let Some(id) = key.strip_prefix(INTENT_PREFIX) {
+            return read_intent(u64::from_str_radix(id, 16).ok()?, stamp, value?).map(Self::Intent);
         }
 
         let id = u64::from_str_radix(key.strip_prefix(INVITATION_PREFIX)?, 16).ok()?;
@@ -101,6 +130,8 @@ impl Content {
             Self::Invitation(Invitation { id, .. }) | Self::Revocation(id) => {
                 format!("{INVITATION_PREFIX}{id:016x}").into()
             }
+            Self::DeletedRole(name) => format!("{ROLE_PREFIX}{name}").into(),
+            Self::Intent(intent) => format!("{INTENT_PREFIX}{:016x}", intent.invitation).into(),
             Self::Floor(_) => FLOOR_KEY.into(),
         }
     }
@@ -116,8 +147,12 @@ impl Content {
             Self::Invitation(Invitation { key, names, role, .. }) => {
                 Some(encode(&WireInvitation { key, names: names.as_bytes(), role: role.as_bytes() }))
             }
-            Self::Revocation(_) => None,
-            Self::Floor(_) => Some(Vec::new()),
+            Self::Intent(Intent { names, exposed_keys, .. }) => {
+                let keys: Vec<u8> = exposed_keys.iter().flat_map(|key| key.to_be_bytes()).collect();
+                Some(encode(&WireIntent { names: names.as_bytes(), keys: &keys }))
+            }
+            Self::Revocation(_) | Self::DeletedRole(_) => None,
+            Self::Floor(floor) => Some(floor.value()),
         }
     }
 }
@@ -140,6 +175,12 @@ fn read_invitation(value: &[u8]) -> Option<Invitation> {
     Some(Invitation { id: id_of(&key), names: text(wire.names)?, role: text(wire.role)?, key })
 }
 
+fn read_intent(invitation: u64, stamp: u64, value: &[u8]) -> Option<Intent> {
+    let wire = WireIntent::read(&mut Reader::new(value)).ok()?;
+    let exposed_keys = wire.keys.as_chunks().0.iter().map(|key| u64::from_be_bytes(*key)).collect();
+    Some(Intent { invitation, names: str::from_utf8(wire.names).ok()?.into(), exposed_keys, stamp })
+}
+
 fn encode<'a>(message: &impl Value<'a>) -> Vec<u8> {
     let mut bytes = Vec::new();
     message.write(&mut Writer::new(&mut bytes, Dialect::Gossip));
@@ -156,9 +197,14 @@ pub struct Record {
 }
 
 impl Record {
-    /// `role/NAME`, `invitation/ID` or `floor`.
+    /// `role/NAME`, `invitation/ID`, `revoking/ID` or `floor`.
     pub fn key(&self) -> &Name {
         &self.key
+    }
+
+    /// Of two records with one key, the higher stamp wins.
+    pub fn stamp(&self) -> u64 {
+        self.stamp
     }
 
     /// Encodes the record, to pass it to a node.

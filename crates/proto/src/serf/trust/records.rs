@@ -6,8 +6,9 @@ use alloc::vec::Vec;
 
 use crate::serf::query::INTERNAL_PREFIX;
 use crate::serf::trust::error::TrustError;
+use crate::serf::trust::floor::Floor;
 use crate::serf::trust::proof::Proof;
-use crate::serf::trust::record::{Content, Invitation};
+use crate::serf::trust::record::{Content, Intent, Invitation};
 use crate::serf::trust::role::{Right, Role, covers_name};
 
 /// The decoded records.
@@ -16,8 +17,8 @@ pub(crate) struct Records {
     pub(crate) roles: BTreeMap<String, Role>,
     pub(crate) invitations: BTreeMap<u64, Invitation>,
     pub(crate) revoked: BTreeSet<u64>,
-    /// 0 before the first collection.
-    pub(crate) floor: u64,
+    pub(crate) intents: BTreeMap<u64, Intent>,
+    pub(crate) floor: Floor,
 }
 
 /// What a message needs from the role of its signer.
@@ -86,7 +87,13 @@ impl Role {
 impl Default for Records {
     fn default() -> Self {
         let roles = [(Role::ADMIN.into(), Role::new(Role::ADMIN))].into();
-        Self { roles, invitations: BTreeMap::new(), revoked: BTreeSet::new(), floor: 0 }
+        Self {
+            roles,
+            invitations: BTreeMap::new(),
+            revoked: BTreeSet::new(),
+            intents: BTreeMap::new(),
+            floor: Floor::default(),
+        }
     }
 }
 
@@ -95,10 +102,17 @@ impl Records {
     pub(crate) fn apply(&mut self, content: Content) -> Vec<u64> {
         match content {
             Content::Role(role) => {
-                let holders = self.invitations.values().filter(|invitation| invitation.role == role.name());
-                let holders = holders.map(|invitation| invitation.id).collect();
+                let holders = self.holders_of(role.name());
                 self.roles.insert(role.name().into(), role);
                 holders
+            }
+            Content::DeletedRole(name) => {
+                self.roles.remove(&name);
+                self.holders_of(&name)
+            }
+            Content::Intent(intent) => {
+                self.intents.insert(intent.invitation, intent);
+                Vec::new()
             }
             Content::Invitation(invitation) => {
                 let id = invitation.id;
@@ -114,6 +128,21 @@ impl Records {
                 self.floor = floor;
                 Vec::new()
             }
+        }
+    }
+
+    fn holders_of(&self, role: &str) -> Vec<u64> {
+        self.invitations.values().filter(|invitation| invitation.role == role).map(|it| it.id).collect()
+    }
+
+    pub(crate) fn can_invalidate_values(&self, content: &Content) -> bool {
+        match content {
+            Content::Role(new) => {
+                let mut old = self.roles.get(new.name()).into_iter().flat_map(Role::patterns);
+                old.any(|old| old.0 == Right::Value && !new.patterns().any(|new| new == old))
+            }
+            Content::DeletedRole(_) | Content::Revocation(_) | Content::Floor(_) => true,
+            Content::Invitation(_) | Content::Intent(_) => false,
         }
     }
 

@@ -5,8 +5,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::serf::member::Member;
-use crate::serf::trust::record::Invitation;
+use crate::serf::trust::record::{Intent, Invitation};
 use crate::serf::trust::role::Role;
+use crate::swim::Name;
 
 /// The records of a node, and its latest refusals.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +27,8 @@ pub struct Status {
     pub revoked: Vec<u64>,
     /// The date up to which deletions are collected, in nanoseconds.
     pub collected_until: Option<u64>,
-    /// The values that are unsigned, or whose signer lacks the right. A node that enforces roles drops them.
+    /// The values that are unsigned, or whose signer lacks the right. They stay readable here, but a peer that
+    /// enforces roles does not take them.
     pub invalid_values: usize,
     /// Up to 8 different refusals, newest first, each with the time since its last occurrence.
     pub refusals: Vec<(String, Duration)>,
@@ -35,6 +37,11 @@ pub struct Status {
     /// The highest stamp of a role. A new version of a role needs a higher one.
     #[doc(hidden)]
     pub role_stamp: u64,
+    /// The listed members that are in the audit mode, and so obey anyone. This node may be among them.
+    pub auditing: Vec<Name>,
+    /// The revocations that have begun, including the finished ones.
+    #[doc(hidden)]
+    pub intents: Vec<Intent>,
 }
 
 /// A member whose signed state has its listed address.

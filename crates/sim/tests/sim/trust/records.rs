@@ -1,15 +1,15 @@
 //! Revocations, changes of roles and collections, and what they do to values.
 
-use serfdom_proto::serf::Config;
 use serfdom_proto::serf::state::{Lineage, Write};
 use serfdom_proto::serf::trust::{Record, Right, Role};
+use serfdom_proto::serf::{Config, Outcome};
 use serfdom_sim::{NodeIndex, Sim, random};
 
 use crate::trust::forgery::Field::{Bytes, Number};
 use crate::trust::{
     MS, SECOND, SIX_MINUTES, add_newcomer, add_record, admin, await_agreement, begin_write, cluster, date,
-    effects, forgery, formed, inject, invited, node, plain, put_many, restart, secret, signer, value,
-    value_count, web, write,
+    effects, forgery, formed, inject, invited, node, outcome, plain, put_many, restart, secret, signer,
+    value, value_count, web, write,
 };
 
 fn revocation(of: NodeIndex) -> Record {
@@ -103,7 +103,8 @@ fn records_of_both_sides_of_a_partition_hold_after_the_heal() {
                 1 => admin().define_role(&narrow, date(sim)).unwrap(),
                 _ => admin().raise_floor(date(sim)),
             };
-            add_record(sim, side, record);
+            let id = begin_write(sim, side, Write::record_with(record, None, true));
+            assert!(matches!(outcome(sim, id), Outcome::Rewritten(_)));
         }
 
         sim.kill(2);

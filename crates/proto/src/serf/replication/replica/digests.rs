@@ -46,6 +46,7 @@ impl Replica {
             self.send_digests(cx, peer, id);
         }
         self.sync.log_lag(cx);
+        self.announce_flags(cx, true, true);
     }
 
     /// Sends the digests on a stream to a member that answers no datagrams.
@@ -134,6 +135,9 @@ impl Replica {
             self.sync.record_refusal(&name);
         } else if is_source {
             self.sets.values.record_digests(&digests);
+            if (digests.records, digests.values) == (own.records, own.values) {
+                self.forget_collected_deletions(cx);
+            }
             let source =
                 Source::of_values(peer.clone(), header, &digests, self.sets.values.kinship().floor());
             self.sync.compare(cx, &self.sets, Set::Values, digests.values, source);

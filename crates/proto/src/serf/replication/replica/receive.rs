@@ -87,7 +87,9 @@ impl Replica {
         let old = self.sets.store(set).get(entry.key.as_bytes());
         let is_superseding = old.is_none_or(|old| entry.supersedes(old));
         let is_outdated = match old {
-            Some(old) => !is_superseding && self.sets.rival(set, old.key.as_bytes()).is_some(),
+            Some(old) => {
+                self.sets.rival(set, old.key.as_bytes()).is_some_and(|rival| !entry.supersedes(rival))
+            }
             None => {
                 set == Set::Values
                     && self.sets.values.is_forgotten(header, entry.stamp, self.sync.new_floor())
@@ -107,7 +109,11 @@ impl Replica {
             Set::Records => self.merge_record(cx, source, entry),
         };
         match result {
-            Ok(()) if set == Set::Values => {
+            // The disk keeps a retained value, and not the older one that stands in for it.
+            Ok(())
+                if set == Set::Values
+                    && self.sets.values.store().stand_in(entry.key.as_bytes()).is_none() =>
+            {
                 self.writer.mark_dirty(cx.now(), entry.key.clone(), old);
                 // An addition would leave the invalid entry with its higher stamp on the disk.
                 if !is_superseding {
@@ -121,7 +127,7 @@ impl Replica {
     }
 
     fn spread_stored(&self, cx: &mut Context, set: Set, key: &Name, previous: Option<&Entry>) {
-        if let Some(entry) = self.sets.store(set).get(key.as_bytes()) {
+        if let Some(entry) = self.sets.rival(set, key.as_bytes()) {
             news::spread(cx, set, entry, previous);
         }
     }

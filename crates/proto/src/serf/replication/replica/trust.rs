@@ -10,6 +10,7 @@ use crate::serf::replication::news;
 use crate::serf::replication::records::RecordSet;
 use crate::serf::replication::set::Set;
 use crate::serf::state::entry::Entry;
+use crate::serf::trust::record::FLOOR_KEY;
 use crate::serf::trust::{self, TrustError, VerifiedMember};
 use crate::serf::verifier::has_own_records;
 use crate::swim::{Host, Name, Severity};
@@ -59,6 +60,15 @@ impl Replica {
         if self.add_record(cx, record.clone()) {
             self.sets.records.set_news();
             news::spread(cx, Set::Records, &record, None);
+            if record.key == *FLOOR_KEY {
+                self.forget_collected_deletions(cx);
+            }
+        }
+    }
+
+    pub(super) fn forget_collected_deletions(&mut self, cx: &mut Context) {
+        if let Some(removal) = self.sets.values.forget_collected_deletions(cx) {
+            self.store_removal(cx, removal);
         }
     }
 
@@ -94,6 +104,7 @@ impl Replica {
 
     /// Signs the parts of this node's state that lack a proof, or have one with other tags.
     pub(crate) fn sign_own_state(&mut self, cx: &mut Context, has_peers: bool) {
+        self.announce_flags(cx, false, has_peers);
         self.sets.states.sign_own_state(cx, has_peers);
     }
 
@@ -105,6 +116,8 @@ impl Replica {
     pub(crate) fn trust_status(&self, cx: &Context) -> Option<trust::Status> {
         let verifier = cx.verifier.as_ref()?;
         let invalid_values = self.sets.values.entries().count_invalid(&verifier.records);
-        Some(self.sets.records.status(cx, verifier, invalid_values))
+        let auditing =
+            self.sets.states.flags().filter(|(_, flags)| flags.is_audit()).map(|(name, _)| name.clone());
+        Some(self.sets.records.status(cx, verifier, invalid_values, auditing.collect()))
     }
 }

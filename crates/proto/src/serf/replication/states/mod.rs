@@ -1,5 +1,6 @@
 //! The states of the members. Each part of a state is one entry, whose value is a whole [`MemberState`].
 
+pub(super) mod flags;
 mod parts;
 mod signed;
 
@@ -16,6 +17,7 @@ use crate::serf::members::table::Table;
 use crate::serf::replication::merge::{Merged, check_limits, check_proof};
 use crate::serf::replication::news;
 use crate::serf::replication::set::Set;
+use crate::serf::replication::states::flags::Flags;
 use crate::serf::replication::states::parts::{PartLists, owner_of, place_of, prefix_of};
 use crate::serf::replication::states::signed::{admits_part, claim_of, sign_part};
 use crate::serf::replication::store::Store;
@@ -34,6 +36,7 @@ pub(super) struct MemberStates {
     part_lists: PartLists,
     /// For a node that enforces roles: the members whose verification may have changed.
     changed_owners: Vec<Name>,
+    own_flags: Flags,
 }
 
 impl MemberStates {
@@ -116,7 +119,7 @@ impl MemberStates {
 
         let value = Some(self.part_at(set, claimed.key.as_bytes()).to_shared());
         let stamp = next_stamp(cx.now(), Some(&claimed));
-        let entry = sign_part(cx, set, Entry::new(claimed.key, stamp, 0, value));
+        let entry = sign_part(cx, set, Entry::new(claimed.key, stamp, self.flags_for(set), value));
         self.insert_part(cx, set, &cx.name().clone(), entry, true);
         Merged::Refuted
     }
@@ -176,11 +179,15 @@ impl MemberStates {
 
         let previous = self.store(set).get(key.as_bytes()).cloned();
         let stamp = next_stamp(cx.now(), previous.as_ref());
-        let entry = sign_part(cx, set, Entry::new(key, stamp, 0, Some(part.to_shared())));
+        let entry = sign_part(cx, set, Entry::new(key, stamp, self.flags_for(set), Some(part.to_shared())));
         self.insert_part(cx, set, &name, entry.clone(), true);
         if is_gossiped {
             news::spread(cx, set, &entry, previous.as_ref());
         }
+    }
+
+    fn flags_for(&self, set: Set) -> u64 {
+        if set == Set::MemberStates { self.own_flags.0 } else { 0 }
     }
 
     /// Gossips all parts of the state of this node.

@@ -1,8 +1,6 @@
 //! The entries of the shared values, their former versions, and the rules by which they are admitted.
 
 use alloc::vec::Vec;
-use core::iter;
-use core::time::Duration;
 
 use crate::serf::context::Context;
 use crate::serf::event::Event;
@@ -11,6 +9,7 @@ use crate::serf::replication::records::Effect;
 use crate::serf::replication::set::Set;
 use crate::serf::replication::store::Store;
 use crate::serf::replication::values::arrivals::Arrivals;
+use crate::serf::replication::values::retention::Retention;
 use crate::serf::state::History;
 use crate::serf::state::entry::Entry;
 use crate::serf::state::limits::{
@@ -19,19 +18,14 @@ use crate::serf::state::limits::{
 use crate::serf::state::member_state::check_key;
 use crate::serf::trust::TrustError;
 use crate::serf::trust::records::Records;
-use crate::swim::{Host, Instant, Name, TimeMap};
-
-/// How long an invalid value stays readable. The node that has added the record writes it anew meanwhile, so no watcher
-/// sees a change.
-const GRACE: Duration = Duration::from_secs(5 * 60);
+use crate::swim::{Host, Instant, Name};
 
 #[derive(Debug, Default)]
 pub(crate) struct Entries {
     store: Store,
     history: History,
     arrivals: Arrivals,
-    /// The shared values that the records do not allow, by the time of their removal. They are readable, but hidden.
-    invalid: TimeMap<Name>,
+    retention: Retention,
 }
 
 impl Entries {
@@ -65,9 +59,18 @@ impl Entries {
         })
     }
 
-    /// The entry that another one of this key must supersede. An invalid value loses against each valid one.
+    pub(crate) fn retention(&self) -> &Retention {
+        &self.retention
+    }
+
+    /// The retained entries after a key, sorted by key.
+    pub(crate) fn retained(&self, after: &[u8]) -> impl Iterator<Item = &Entry> + use<'_> {
+        self.retention.keys_after(after).filter_map(|key| self.store.get(key.as_bytes()))
+    }
+
+    /// The valid entry of a key, which that of a peer must supersede.
     pub(crate) fn rival(&self, key: &[u8]) -> Option<&Entry> {
-        self.store.get(key).filter(|_| self.invalid.get(key).is_none())
+        if self.retention.contains(key) { self.store.stand_in(key) } else { self.store.get(key) }
     }
 
     /// Merges an entry from the host `source`, which supersedes its [rival](Self::rival).
@@ -80,7 +83,7 @@ impl Entries {
     ) -> Result<(), Merged> {
         check_limits(cx, entry, is_valid(entry), self.is_full(entry, stored))?;
         let records = cx.verifier.as_ref().map(|verifier| &verifier.records);
-        if records.is_some_and(|records| entry.stamp <= records.floor) {
+        if records.is_some_and(|records| records.floor.covers(entry.key.as_bytes(), entry.stamp)) {
             return Err(Merged::Refused);
         }
 
@@ -89,7 +92,15 @@ impl Entries {
         let claim =
             authorized.map(|authorized| Claim { set: Set::Values, subject: "value", author, authorized });
         let entry = check_proof(cx, source, entry.clone(), claim, self.rival(entry.key.as_bytes()))?;
-        self.insert_value(cx, entry);
+
+        // An older write must not undo an invalid one. A new write does, whatever stamp a thief has chosen.
+        match stored.filter(|stored| stored.is_later_than(&entry) && !self.retention.is_later_write(&entry)) {
+            Some(invalid) => {
+                self.retention.retain(cx.now(), invalid);
+                self.store.set_stand_in(entry);
+            }
+            None => self.insert_value(cx, entry),
+        }
         Ok(())
     }
 
@@ -111,6 +122,7 @@ impl Entries {
         self.arrivals.record(cx.now(), &entry);
         let old = self.store.insert(entry.clone());
         if cx.verifier.is_some() {
+            self.retention.remove(&entry.key);
             self.review_value(cx, &entry);
         }
         let has_changed =
@@ -145,7 +157,7 @@ impl Entries {
         let mut dropped = Vec::new();
         for key in keys {
             let Some(entry) = self.store.remove(key) else { continue };
-            self.invalid.remove(key);
+            self.retention.remove(key);
             if entry.value.is_none() {
                 cx.stats.deletions_forgotten += 1;
                 if self.history.of(key).next().is_some() {
@@ -166,13 +178,16 @@ impl Entries {
     pub(super) fn follow_record(&mut self, cx: &Context, effect: &Effect) {
         // No valid value has a signer that was unknown.
         if effect.is_floor
-            || !(effect.signers.is_empty() || (effect.is_invitation && self.invalid.len() == 0))
+            || !(effect.signers.is_empty() || (effect.is_invitation && self.retention.count() == 0))
         {
             self.review_values(cx, |entry| effect.is_floor || effect.affects(entry));
         }
     }
 
-    fn review_values(&mut self, cx: &Context, is_affected: impl Fn(&&Entry) -> bool) {
+    fn review_values(&mut self, cx: &Context, is_affected: impl Fn(&Entry) -> bool) {
+        // The signer of a stand-in may be affected too.
+        let is_affected =
+            |entry: &&Entry| is_affected(entry) || self.retention.contains(entry.key.as_bytes());
         for entry in Vec::from_iter(self.store.with_prefix(b"").filter(is_affected).cloned()) {
             self.review_value(cx, &entry);
         }
@@ -182,30 +197,36 @@ impl Entries {
     fn review_value(&mut self, cx: &Context, entry: &Entry) {
         let Some(verifier) = &cx.verifier else { return };
 
-        if admits_value(&verifier.records, verifier.is_enforcing(), entry) {
-            if self.invalid.remove(&entry.key).is_some() {
+        let admits = |entry| admits_value(&verifier.records, verifier.is_enforcing(), entry);
+        let key = entry.key.as_bytes();
+
+        if admits(entry) {
+            if self.retention.contains(key) {
+                self.retention.remove(&entry.key);
                 self.store.set_visible(&entry.key, true);
             }
-        } else if self.store.set_visible(&entry.key, false) {
-            // No node writes a collected deletion anew.
-            let is_collected = entry.value.is_none() && entry.stamp <= verifier.records.floor;
-            let grace = if is_collected { Duration::ZERO } else { GRACE };
-            self.invalid.insert(entry.key.clone(), cx.now() + grace, ());
+        } else if !self.store.stand_in(key).is_some_and(admits) {
+            self.store.set_visible(&entry.key, false);
+            if verifier.records.floor.covers(key, entry.stamp) {
+                self.retention.collect(cx.now(), entry);
+            } else {
+                self.retention.retain(cx.now(), entry);
+            }
         }
     }
 
-    /// When the next invalid value is dropped.
-    pub(super) fn next_drop(&self) -> Option<Instant> {
-        self.invalid.first().map(|(due, _)| due)
+    /// Takes the collected keys that are due by this time, or else all.
+    pub(super) fn take_collected(&mut self, until: Option<Instant>) -> Vec<Name> {
+        self.retention.take_collected(until)
     }
 
-    /// The keys of the invalid values that are dropped until this time.
-    pub(super) fn take_invalid(&mut self, until: Option<Instant>) -> Vec<Name> {
-        let due = iter::from_fn(|| self.invalid.pop_if(|due| until.is_none_or(|until| due <= until)));
-        due.map(|(_, key, ())| key).collect()
+    pub(super) fn collected_deletions(&self) -> Vec<Name> {
+        let deletions =
+            self.store.with_prefix(b"").filter(|entry| entry.value.is_none()).map(|entry| &entry.key);
+        deletions.filter(|key| self.retention.is_collected(key.as_bytes())).cloned().collect()
     }
 
-    /// The live values that a node with these records drops if it enforces roles.
+    /// The live values that a peer with these records refuses if it enforces roles.
     pub(crate) fn count_invalid(&self, records: &Records) -> usize {
         let live = self.store.with_prefix(b"").filter(|entry| entry.value.is_some());
         live.filter(|entry| !admits_value(records, true, entry)).count()
@@ -213,17 +234,18 @@ impl Entries {
 }
 
 /// Whether the key and the value of an entry are within their limits.
-fn is_valid(entry: &Entry) -> bool {
+pub(crate) fn is_valid(entry: &Entry) -> bool {
     let has_valid_key = str::from_utf8(entry.key.as_bytes()).is_ok_and(|key| check_key(key).is_ok());
     let has_attachment = entry.proof.as_ref().is_some_and(|proof| !proof.attachment().is_empty());
     has_valid_key && entry.bytes().len() <= VALUE_MAX && !has_attachment
 }
 
-/// Whether a node with these records keeps a shared value whose signature, if it has one, is valid.
-pub(crate) fn admits_value(records: &Records, is_enforcing: bool, entry: &Entry) -> bool {
-    entry.stamp > records.floor && (!is_enforcing || authorize_value(records, entry).is_ok())
+/// Whether a node with these records accepts a shared value whose signature, if it has one, is valid.
+fn admits_value(records: &Records, is_enforcing: bool, entry: &Entry) -> bool {
+    !records.floor.covers(entry.key.as_bytes(), entry.stamp)
+        && (!is_enforcing || authorize_value(records, entry).is_ok())
 }
 
-fn authorize_value(records: &Records, entry: &Entry) -> Result<(), TrustError> {
+pub(crate) fn authorize_value(records: &Records, entry: &Entry) -> Result<(), TrustError> {
     records.authorize_value(entry.proof.as_ref(), entry.key.as_bytes(), entry.author())
 }

@@ -162,6 +162,8 @@ impl Values {
                 comparison.give_up(from);
             }
             comparison.record(cx, answer()?, &index.sums_until(reply.until))
+        } else if let Some(preparation) = self.preparations.iter_mut().find(|it| it.comparison.id == id) {
+            preparation.comparison.record(cx, answer()?, &index.sums_until(reply.until))
         } else {
             cx.stats.state_outdated += 1;
             false

@@ -1,4 +1,4 @@
-//! When entries are removed: below a new floor, after a move to another cluster, and without a valid proof.
+//! When entries are removed: below a new floor, after a move to another cluster, and after a collection.
 
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
@@ -26,6 +26,8 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 /// Most names in a log line.
 const NAMES_MAX: usize = 16;
 
+const COLLECTED: &str = "the cluster had deleted them before its last collection, or did not have them then";
+
 /// When the store is looked at.
 #[derive(Debug, Default)]
 pub(super) struct Reviews {
@@ -34,6 +36,8 @@ pub(super) struct Reviews {
     /// When this node first had a peer.
     joined_at: Option<Instant>,
     was_caught_up: bool,
+    /// The floor of the last collection whose deletions this node has forgotten.
+    forgotten_until: u64,
 }
 
 impl Reviews {
@@ -208,13 +212,19 @@ impl Values {
         self.remove_values(cx, &keys, "the cluster has deleted them, or has never had them")
     }
 
-    /// Drops the invalid values whose time has come. A node that has just caught up has received all replacements.
-    pub(crate) fn drop_invalid_values(&mut self, cx: &mut Context, is_caught_up: bool) -> Option<Removal> {
+    /// Drops the collected entries whose time has come. A node that has just caught up has received all replacements.
+    pub(crate) fn drop_collected(&mut self, cx: &mut Context, is_caught_up: bool) -> Option<Removal> {
         let has_just_caught_up = is_caught_up && !mem::replace(&mut self.reviews.was_caught_up, is_caught_up);
+        let keys = self.entries.take_collected((!has_just_caught_up).then(|| cx.now()));
+        (!keys.is_empty()).then(|| self.remove_values(cx, &keys, COLLECTED))
+    }
 
-        let keys = self.entries.take_invalid((!has_just_caught_up).then(|| cx.now()));
-        let reason = "no valid invitation has signed them since the last collection";
-        (!keys.is_empty()).then(|| self.remove_values(cx, &keys, reason))
+    /// Forgets the collected deletions at once, because no peer has a value that they would still have to hide.
+    pub(crate) fn forget_collected_deletions(&mut self, cx: &mut Context) -> Option<Removal> {
+        let floor = cx.verifier.as_ref()?.records.floor.stamp;
+        let is_new = mem::replace(&mut self.reviews.forgotten_until, floor) != floor;
+        let keys = if is_new { self.entries.collected_deletions() } else { Vec::new() };
+        (!keys.is_empty()).then(|| self.remove_values(cx, &keys, COLLECTED))
     }
 
     fn remove_values(&mut self, cx: &mut Context, keys: &[Name], reason: &'static str) -> Removal {

@@ -12,11 +12,15 @@ mod exchange;
 pub(super) mod floor;
 mod handover;
 pub(super) mod kinship;
+mod preparations;
+mod retention;
 mod reunion;
 mod rounds;
 mod status;
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::mem;
 
 use crate::serf::command::{Failure, Outcome};
 use crate::serf::context::Context;
@@ -37,6 +41,7 @@ use crate::serf::replication::values::rounds::Rounds;
 use crate::serf::roster::Roster;
 use crate::serf::state::entry::Entry;
 use crate::serf::state::error::StateError;
+use crate::serf::state::record_write::RecordWrite;
 use crate::serf::state::write::Operation;
 use crate::serf::state::{Lineage, Stored, Write};
 use crate::swim::{Address, CommandId, Identity, Instant, Name, Peer};
@@ -67,6 +72,9 @@ pub(super) struct Values {
     kinship: Kinship,
     handover: Handover,
     rounds: Rounds,
+    preparations: Vec<preparations::Preparation>,
+    /// The records whose comparisons have not begun.
+    unprepared: Vec<(CommandId, Box<RecordWrite>)>,
     brought: floor::Brought,
     reunion: reunion::Reunion,
     reviews: floor::Reviews,
@@ -173,7 +181,8 @@ impl Values {
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let deadlines = [
-            self.entries.next_drop(),
+            self.entries.retention().next_drop(),
+            self.preparations.iter().map(preparations::Preparation::next_deadline).min(),
             self.copies.next_attempt(),
             self.handover.next_deadline(),
             self.rounds.next_deadline(),
@@ -236,6 +245,8 @@ impl Values {
         for write in writes {
             match write {
                 Accepted { id, sequel: Sequel::Rest(rest), .. } => rests.push((id, Write::new(rest))),
+                Accepted { id, sequel: Sequel::Comparison(write), .. } => self.unprepared.push((id, write)),
+                Accepted { id, sequel: Sequel::Refused(error), .. } => cx.fail(id, Failure::Trust(error)),
                 Accepted { id, sequel: Sequel::Rewritten(keys), .. } => {
                     cx.complete(id, Outcome::Rewritten(keys))
                 }
@@ -249,6 +260,10 @@ impl Values {
             self.copies.record_own_write(entry);
         }
         rests
+    }
+
+    pub(super) fn take_unprepared(&mut self) -> Vec<(CommandId, Box<RecordWrite>)> {
+        mem::take(&mut self.unprepared)
     }
 
     /// The writes that must be stamped again.
@@ -306,6 +321,11 @@ impl Values {
         self.copies.cancel(cx);
         self.handover.cancel(cx);
         self.rounds.cancel(cx);
+
+        let unprepared = self.unprepared.drain(..).map(|(id, _)| id);
+        for id in self.preparations.drain(..).map(|preparation| preparation.command).chain(unprepared) {
+            cx.fail(id, Failure::Shutdown);
+        }
     }
 }
 

@@ -86,7 +86,7 @@ impl Values {
         let verifier = cx.verifier.as_ref();
         let of_admin =
             verifier.filter(|it| it.is_enforcing()).map(|verifier| verifier.credential().cluster());
-        let floor = verifier.map_or(0, |verifier| verifier.records.floor).max(lineage.floor);
+        let floor = verifier.map_or(0, |verifier| verifier.records.floor.stamp).max(lineage.floor);
 
         Status {
             is_confirmed,
@@ -109,6 +109,8 @@ impl Values {
                 .map(|(name, seconds)| (name.clone(), seconds))
                 .collect(),
             dropped: cx.stats.values_dropped,
+            retained: self.entries.retention().count(),
+            retained_elsewhere: Vec::new(),
         }
     }
 

@@ -90,7 +90,8 @@ impl Batch {
                 sequel = self.delete_all(cx, sets, deletions);
             }
             Operation::Deletions(deletions) => sequel = self.delete_all(cx, sets, deletions),
-            Operation::Record(record) => sequel = self.continue_record(cx, sets, record),
+            Operation::Record(record) => sequel = self.continue_record(cx, sets, record)?,
+            Operation::Records(records) => sequel = self.merge_records(cx, sets, records),
             Operation::MemberState(changes) => self.change_parts(cx, sets, &changes)?,
             Operation::Flush => {}
         }
@@ -169,17 +170,15 @@ impl Batch {
         if cx.verifier.is_some() && !entry.is_written_by(cx.name()) {
             entry.writer = cx.name().clone();
         }
-        self.insert(cx, sets, entry)
-    }
-
-    /// Signs an entry, and adds it.
-    fn insert(&mut self, cx: &Context, sets: &Sets, mut entry: Entry) -> Entry {
         entry.proof =
             cx.verifier.as_ref().map(|verifier| verifier.sign_entry(Set::Values as u8, &entry, &[]));
-
-        self.usage = self.usage.after(self.current(sets, &entry.key), Some(&entry));
-        self.values.insert(entry.key.clone(), entry.clone());
+        self.insert(sets, entry.clone());
         entry
+    }
+
+    fn insert(&mut self, sets: &Sets, entry: Entry) {
+        self.usage = self.usage.after(self.current(sets, &entry.key), Some(&entry));
+        self.values.insert(entry.key.clone(), entry);
     }
 
     /// The deletions for a prefix, each with the stamp of the entry that it replaces.
@@ -191,7 +190,7 @@ impl Batch {
             written.chain(stored).partition(|entry| entry.value.is_some());
 
         let deletion = |entry: &Entry| {
-            Entry::new(entry.key.clone(), entry.stamp, 0, None)
+            Entry::new(entry.key.clone(), entry.written_at(), 0, None)
                 .with_origin(writer.clone(), self.stamping.date)
         };
         let mut deletions: Vec<Entry> = live.into_iter().map(deletion).collect();
@@ -207,7 +206,10 @@ impl Batch {
         while !self.is_full(cx)
             && let Some(deletion) = deletions.pop()
         {
-            if self.current(sets, &deletion.key).is_some_and(|current| current.stamp == deletion.stamp) {
+            if self
+                .current(sets, &deletion.key)
+                .is_some_and(|current| current.written_at() == deletion.written_at())
+            {
                 self.stamp_and_insert(cx, sets, deletion, 0);
             }
         }

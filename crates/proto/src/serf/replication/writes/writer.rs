@@ -78,6 +78,10 @@ impl Writer {
         self.storing.as_ref().is_some_and(|batch| batch.values.contains_key(key))
     }
 
+    pub(crate) fn is_storing_records(&self) -> bool {
+        self.storing.as_ref().is_some_and(|batch| !batch.records.is_empty())
+    }
+
     /// Whether the disk may lack entries of peers.
     pub(crate) fn is_storing(&self) -> bool {
         self.storage.as_ref().is_some_and(|storage| storage.lacking().next().is_some())

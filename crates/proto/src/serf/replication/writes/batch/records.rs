@@ -1,86 +1,168 @@
-//! Adds a record, and writes the values anew that it makes invalid. Otherwise every node would drop them.
+//! Adds records, and signs the values again that they make invalid. Otherwise no new member would receive those.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::Batch;
+use super::{Batch, check_room};
 use crate::serf::context::Context;
 use crate::serf::replication::accepted::Sequel;
+use crate::serf::replication::set::Set;
 use crate::serf::replication::sets::Sets;
-use crate::serf::replication::values::entries::admits_value;
-use crate::serf::state::entry::Entry;
-use crate::serf::state::write::{Operation, RecordStage, RecordWrite};
+use crate::serf::replication::store::SIGNED_MAX;
+use crate::serf::replication::values::entries::{authorize_value, is_valid};
+use crate::serf::state::entry::{Entry, is_plausible};
+use crate::serf::state::error::StateError;
+use crate::serf::state::limits::CEILING_FACTOR;
+use crate::serf::state::record_write::{RecordStage, RecordWrite};
+use crate::serf::state::write::Operation;
 use crate::serf::trust::record::Content;
-use crate::serf::verifier::Verifier;
+use crate::serf::trust::{Record, TrustError};
+use crate::serf::verifier::{Verifier, check_record};
+
+/// Most comparisons before a record. A member that keeps writing leaves something to sign after each.
+const COMPARISONS_MAX: u32 = 3;
 
 impl Batch {
-    /// Takes the next step of the write.
+    /// Takes the next step of the write. Each has its own batch, because a crash may keep only a part of one.
     pub(super) fn continue_record(
         &mut self,
         cx: &Context,
         sets: &Sets,
         mut write: Box<RecordWrite>,
-    ) -> Sequel {
-        let (Some(verifier), Some(content)) = (&cx.verifier, write.record.content()) else {
-            return Sequel::Rewritten(Vec::new());
-        };
+    ) -> Result<Sequel, StateError> {
+        let Some(verifier) = &cx.verifier else { return Ok(Sequel::Refused(TrustError::NoCredential)) };
 
-        if write.stage == RecordStage::New {
-            write.before = verifier.records.clone();
+        match write.stage {
+            _ if !write.pending.is_empty() => {
+                // Another admin may have revoked this one meanwhile.
+                if let Err(error) = verifier.records.invitation(verifier.id()) {
+                    return Ok(Sequel::Refused(error));
+                }
+                self.sign_pending(cx, sets, verifier, &mut write)?;
+            }
+            RecordStage::Compare => return Ok(Sequel::Comparison(write)),
+            RecordStage::Prepare => {
+                write.pending = find_affected(verifier, sets, &write);
+                let is_prepared = write.pending.is_empty() || write.comparisons >= COMPARISONS_MAX;
+                write.stage = if is_prepared { RecordStage::Publish } else { RecordStage::Compare };
+            }
+            RecordStage::Publish => {
+                if let Err(error) = self.publish(cx, sets, &write) {
+                    return Ok(Sequel::Refused(error));
+                }
+                write.stage = RecordStage::Finish;
+            }
+            RecordStage::Finish => {
+                write.pending = find_affected(verifier, sets, &write);
+                write.stage = RecordStage::Done;
+            }
+            RecordStage::Done => {
+                write.keys.sort_unstable();
+                write.keys.dedup();
+                return Ok(Sequel::Rewritten(write.keys));
+            }
         }
-        if matches!(write.stage, RecordStage::New | RecordStage::Stored) {
-            write.pending = find_invalidated(verifier, sets, &write, &content);
-            write.stage =
-                if write.stage == RecordStage::New { RecordStage::Before } else { RecordStage::After };
+        Ok(Sequel::Rest(Operation::Record(write)))
+    }
+
+    fn publish(&mut self, cx: &Context, sets: &Sets, write: &RecordWrite) -> Result<(), TrustError> {
+        let Some(record) = write.record.as_ref().map(Entry::of_record) else { return Ok(()) };
+        sets.records.authorize_record(cx, write)?;
+        if self.records.iter().any(|other| other.key == record.key && *other != record) {
+            return Err(TrustError::Outdated);
         }
 
-        let floor = if let Content::Floor(floor) = content {
-            floor.max(self.stamping.floor)
-        } else {
-            self.stamping.floor
-        };
-        let has_values = !write.pending.is_empty();
+        // Only a collection destroys anything, so only a collection needs all live peers.
+        if let Some(peer) = write.unconfirmed.clone().filter(|_| write.is_collection() && !write.is_forced) {
+            return Err(TrustError::NotAgreed(peer));
+        }
+        self.records.push(record);
+        Ok(())
+    }
+
+    /// Signs entries until the batch is full. Each keeps its place among the writes of its key.
+    fn sign_pending(
+        &mut self,
+        cx: &Context,
+        sets: &Sets,
+        verifier: &Verifier,
+        write: &mut RecordWrite,
+    ) -> Result<(), StateError> {
+        let new_floor = if let Some(Content::Floor(floor)) = write.content() { floor.stamp } else { 0 };
+
         while !self.is_full(cx)
             && let Some(entry) = write.pending.pop()
         {
-            if self.current(sets, &entry.key) == Some(&entry) {
-                write.keys.extend(entry.value.is_some().then(|| entry.key.clone()));
-                // The lowest stamp loses against each write that this node has not received yet.
-                let stamp = entry.stamp.max(floor).saturating_add(1);
-                self.insert(cx, sets, Entry { stamp, ..entry });
+            let current = self.current(sets, &entry.key);
+            // An admin's own entry is replaced by any other. That of a peer must be the latest write.
+            let is_replaced = match write.record {
+                Some(_) => current.is_none_or(|current| !current.is_same_write(&entry)),
+                None => current.is_some_and(|current| current.is_later_than(&entry)),
+            };
+            if is_replaced || !is_valid(&entry) || !is_plausible(cx.now(), entry.stamp) {
+                continue;
             }
+            check_room(self.usage, current, &entry, CEILING_FACTOR)?;
+
+            let above = current.map_or(0, |current| current.stamp).max(new_floor).max(self.stamping.floor);
+            let signed = entry.signed_again(verifier.credential(), Set::Values as u8, above);
+            write.keys.extend(signed.value.is_some().then(|| signed.key.clone()));
+            self.insert(sets, signed);
+        }
+        Ok(())
+    }
+
+    /// Adds records as if a peer had sent them.
+    pub(super) fn merge_records(&mut self, cx: &Context, sets: &Sets, mut records: Vec<Record>) -> Sequel {
+        let Some(verifier) = &cx.verifier else { return Sequel::Refused(TrustError::NoCredential) };
+        // This makes the batch wait for the disk, which then also has the records that were only in memory.
+        self.records.push(Entry::of_record(verifier.credential().record()));
+
+        while self.records.len() <= SIGNED_MAX
+            && let Some(record) = records.pop()
+        {
+            let entry = Entry::of_record(&record);
+            if matches!(record.content(), Some(Content::Floor(_))) || !sets.records.store().is_news(&entry) {
+                continue;
+            }
+            if let Err(error) = check_record(verifier.credential(), &entry) {
+                return Sequel::Refused(error);
+            }
+            self.records.push(entry);
         }
 
-        if write.stage == RecordStage::After && write.pending.is_empty() {
-            write.keys.sort_unstable();
-            write.keys.dedup();
-            return Sequel::Rewritten(write.keys);
+        if records.is_empty() {
+            Sequel::Rewritten(Vec::new())
+        } else {
+            Sequel::Rest(Operation::Records(records))
         }
-        // A crash may keep the record of a batch without its values, so it waits until they are stored.
-        if !has_values {
-            self.records.push(Entry::of_record(&write.record));
-            write.stage = RecordStage::Stored;
-        }
-        Sequel::Rest(Operation::Record(write))
     }
 }
 
-/// The entries that were valid at the start of the write, and are not with its record.
-fn find_invalidated(verifier: &Verifier, sets: &Sets, write: &RecordWrite, content: &Content) -> Vec<Entry> {
-    if matches!(content, Content::Invitation(_)) {
-        return Vec::new();
-    }
-
+/// The entries that need a new signature because of the record, also if an earlier attempt has published it.
+fn find_affected(verifier: &Verifier, sets: &Sets, write: &RecordWrite) -> Vec<Entry> {
+    let Some(content) = write.content().filter(|_| write.signs_values()) else { return Vec::new() };
+    let is_collection = write.is_collection();
     let mut after = verifier.records.clone();
-    after.apply(content.clone());
-    // A collection prepares the end of the audit mode.
-    let is_strict = verifier.is_enforcing() || matches!(content, Content::Floor(_));
+    let signers = after.apply(content);
 
-    let is_invalidated = |entry: &&Entry| {
-        let is_collected = entry.value.is_none() && entry.stamp <= after.floor;
-        !is_collected
-            && !admits_value(&after, is_strict, entry)
-            && admits_value(&write.before, verifier.is_enforcing(), entry)
+    let retention = sets.values.entries().retention();
+    let is_affected = |entry: &&Entry| {
+        let key = entry.key.as_bytes();
+        let is_refused = || authorize_value(&after, entry).is_err();
+        if retention.is_collected(key) {
+            false
+        } else if !is_collection {
+            let is_of_signer = entry.proof.as_ref().is_some_and(|proof| signers.contains(&proof.signer()));
+            verifier.is_enforcing() && is_of_signer && is_refused()
+        } else if retention.is_retained(key) {
+            true
+        } else if entry.value.is_some() {
+            // Version 0.2 ends the values of all keys at the floor.
+            entry.stamp <= after.floor.stamp || is_refused()
+        } else {
+            !after.floor.covers(key, entry.stamp) && is_refused()
+        }
     };
-    sets.values.store().with_prefix(b"").filter(is_invalidated).cloned().collect()
+    sets.values.store().with_prefix(b"").filter(is_affected).cloned().collect()
 }

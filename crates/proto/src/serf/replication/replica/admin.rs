@@ -1,0 +1,119 @@
+//! The work of an admin: the comparisons before its records, and the values that wait for its signature.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use super::Replica;
+use crate::serf::context::Context;
+use crate::serf::extension;
+use crate::serf::member::Status;
+use crate::serf::members::table::{self, Table};
+use crate::serf::replication::set::Set;
+use crate::serf::replication::states::flags::Flags;
+use crate::serf::state::Write;
+use crate::serf::state::entry::Entry;
+use crate::serf::state::record_write::RecordWrite;
+use crate::serf::state::write::Operation;
+use crate::serf::trust::Record;
+use crate::serf::trust::floor::Floor;
+use crate::serf::trust::record::Content;
+use crate::swim::{CommandId, Name};
+
+impl Replica {
+    pub(super) fn begin_preparation(
+        &mut self,
+        cx: &mut Context,
+        table: &Table,
+        id: CommandId,
+        write: Box<RecordWrite>,
+    ) {
+        let peers = self.peers_for(cx, table, &write);
+        self.sets.values.begin_preparation(cx, id, write, peers);
+    }
+
+    /// The members to compare with before a record.
+    fn peers_for(&self, cx: &Context, table: &Table, write: &RecordWrite) -> Vec<Name> {
+        let (Some(verifier), Some(content)) = (&cx.verifier, write.content()) else { return Vec::new() };
+        if !verifier.records.can_invalidate_values(&content) {
+            return Vec::new();
+        }
+
+        let is_peer = |listed: &&table::Record| {
+            let Ok(verified) = self.verify_member(cx, listed) else { return false };
+            match content {
+                Content::Floor(_) => true,
+                // It may deliver its last writes, but nobody waits until it has stored them again.
+                Content::Revocation(id) if id == verified.invitation && write.comparisons > 0 => false,
+                _ => !listed.is_unreachable(),
+            }
+        };
+        let others = table.iter().filter(|listed| extension::is_reader(listed) && listed.name() != cx.name());
+        others.filter(is_peer).map(|listed| listed.name().clone()).collect()
+    }
+
+    pub(super) fn advance_preparations(&mut self, cx: &mut Context, table: &Table) {
+        for (id, write) in self.sets.values.take_unprepared() {
+            self.begin_preparation(cx, table, id, write);
+        }
+        // Nodes with different records cannot agree on the values, and digests repair the records.
+        for peer in self.sets.values.ask_for_preparations(cx, table) {
+            self.send_digests(cx, peer, 0);
+        }
+
+        while let Some((id, mut write)) = self.sets.values.take_prepared(cx) {
+            // Retained values are in no comparison, and a floor may cover them.
+            write.unconfirmed =
+                write.unconfirmed.take().or_else(|| self.retainers(cx, table).next().cloned());
+            self.writer.push(id, Write::new(Operation::Record(write)));
+        }
+    }
+
+    fn own_flags(&self, cx: &Context) -> Flags {
+        let retention = self.sets.values.entries().retention();
+        Flags::new(!cx.enforces_roles(), (retention.count() > 0).then(|| retention.digest()))
+    }
+
+    pub(super) fn announce_flags(&mut self, cx: &mut Context, is_periodic: bool, has_peers: bool) {
+        if cx.verifier.is_some() {
+            self.sets.states.set_own_flags(cx, self.own_flags(cx), is_periodic, has_peers);
+        }
+    }
+
+    /// The members that retain other values than this node does.
+    pub(super) fn retainers<'a>(
+        &'a self,
+        cx: &'a Context,
+        table: &'a Table,
+    ) -> impl Iterator<Item = &'a Name> {
+        let own = self.own_flags(cx).retained();
+        let flags = cx.verifier.iter().flat_map(|_| self.sets.states.flags());
+        let names =
+            flags.filter(move |(_, flags)| ![None, own].contains(&flags.retained())).map(|(name, _)| name);
+        names.filter(|name| *name != cx.name() && table.status(name.as_bytes()) != Status::Left)
+    }
+
+    pub(crate) fn retained_values(&self, after: &[u8]) -> impl Iterator<Item = &Entry> + use<'_> {
+        self.sets.values.entries().retained(after)
+    }
+
+    pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
+        self.sets.store(Set::Records).with_prefix(b"").filter_map(Entry::to_record)
+    }
+
+    /// The digest of the records, or 0 while one of this node is on its way to the disk. Two admins that change one role at
+    /// the same time therefore cannot both see their change confirmed.
+    pub(crate) fn settled_records_digest(&self) -> u64 {
+        if self.writer.is_storing_records() { 0 } else { self.digest(Set::Records) }
+    }
+
+    /// The floor that forgets the deletions up to a stamp.
+    pub(crate) fn next_floor(&self, current: &Floor, until: u64) -> Floor {
+        // An empty node may be a reinstalled one, and version 0.2 would apply its floor to all keys.
+        let until = if self.sets.values.has_values() { until } else { 0 };
+        let stamp = until.max(current.stamp.saturating_add(1));
+
+        let old =
+            self.sets.values.store().index().iter().filter(|entry| entry.is_deleted && entry.stamp <= stamp);
+        current.raised(stamp, old.map(|entry| entry.key.as_bytes()))
+    }
+}
