@@ -14,6 +14,7 @@ pub(super) mod record;
 pub(super) mod records;
 mod role;
 mod status;
+mod tag_syntax;
 
 pub use credential::{AdminKey, Credential};
 pub use error::TrustError;

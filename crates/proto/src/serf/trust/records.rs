@@ -10,6 +10,7 @@ use crate::serf::trust::floor::Floor;
 use crate::serf::trust::proof::Proof;
 use crate::serf::trust::record::{Content, Intent, Invitation};
 use crate::serf::trust::role::{Right, Role, covers_name};
+use crate::serf::trust::tag_syntax::is_service_tag;
 
 /// The decoded records.
 #[derive(Debug, Clone)]
@@ -74,7 +75,7 @@ impl Role {
     pub fn require_tag(&self, key: &[u8], value: &[u8]) -> Result<(), TrustError> {
         match key {
             _ if self.allows_tag(key, value) => Ok(()),
-            b"service" => Err(self.missing(Right::Service, value)),
+            _ if is_service_tag(key) => Err(self.missing(Right::Service, value)),
             _ => Err(self.missing(Right::Tag, &[key, b"=", value].concat())),
         }
     }

@@ -5,10 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::serf::query::INTERNAL_PREFIX;
-use crate::serf::sites::{SITE_TAG, ZONE_TAG};
-
-/// The agent sets these tags itself. Without them, a member would count as in service, or as part of another site.
-const FREE_TAGS: [&str; 5] = ["drained", "failing", "port", SITE_TAG, ZONE_TAG];
+use crate::serf::trust::tag_syntax::{embedded_tags, is_free_tag, is_service_tag};
 
 /// A kind of action that a role can allow. Each takes patterns: a name, or a prefix followed by `*`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display, derive_more::TryFrom)]
@@ -100,15 +97,26 @@ impl Role {
         self.is_admin() || self.patterns_of(right).any(|pattern| covers_prefix(pattern, prefix))
     }
 
-    /// Whether a member with this role may have a tag. The tag `service` needs [`Right::Service`]. `drained`, `failing`,
-    /// `site`, `zone`, `port` and `port_NAME` need no right.
+    /// Whether a member with this role may have a tag.
+    ///
+    /// The tag `service`, in any case of letters, needs [`Right::Service`]. `drained`, `failing`, `site`, `zone`, `port`
+    /// and `port_NAME` need no right as long as they have their usual syntax, such as a port number. Scripts read
+    /// `rack=7,role=db` as two tags, so a role must allow both, or have exactly that text as a pattern.
     pub fn allows_tag(&self, key: &[u8], value: &[u8]) -> bool {
-        if key == b"service" {
-            return self.allows(Right::Service, value);
+        if !self.allows_single_tag(key, value) {
+            return false;
         }
 
-        let is_free = FREE_TAGS.iter().any(|free| free.as_bytes() == key) || key.starts_with(b"port_");
-        is_free || self.allows(Right::Tag, &[key, b"=", value].concat())
+        let text = [key, b"=", value].concat();
+        self.patterns_of(Right::Tag).any(|pattern| pattern.as_bytes() == text)
+            || embedded_tags(&text).all(|(key, value)| self.allows_single_tag(key, value))
+    }
+
+    fn allows_single_tag(&self, key: &[u8], value: &[u8]) -> bool {
+        if is_service_tag(key) {
+            return self.allows(Right::Service, value);
+        }
+        is_free_tag(key, value) || self.allows(Right::Tag, &[key, b"=", value].concat())
     }
 
     fn patterns_of(&self, right: Right) -> impl Iterator<Item = &str> {
