@@ -59,8 +59,8 @@ pub(super) fn verify_call(
 
 /// Whether the sender of a refused request receives the reason. Its signature takes from the budget of the source.
 pub(super) fn must_reject(cx: &mut Context, source: &Host, error: &TrustError) -> bool {
-    // A relay may have changed a true call, whose sender would take the rejection for its result.
-    if matches!(error, TrustError::BadSignature | TrustError::Flood) {
+    // A relay may have changed or repeated a true call, whose sender would take the rejection for its result.
+    if matches!(error, TrustError::BadSignature | TrustError::Flood | TrustError::Forgotten) {
         return false;
     }
 

@@ -96,6 +96,11 @@ pub enum TrustError {
     /// A name, a pattern or an encoded key is invalid. The text has the remedy.
     #[error("{}", Escaped(.0))]
     Invalid(String),
+    /// The node no longer remembers which messages of that time it has accepted from this signer.
+    #[error(
+        "it is older than the messages that the receiver remembers: repeat it, or synchronize the clocks"
+    )]
+    Forgotten,
     /// This member may have values that the collecting node lacks.
     #[error(
         "nothing was collected, because '{}' has not confirmed that it has the same values: run `serf status`, and try again",
@@ -106,7 +111,8 @@ pub enum TrustError {
 
 impl TrustError {
     /// Whether a record that is on its way may end the error.
-    pub(crate) fn is_early(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_early(&self) -> bool {
         matches!(self, Self::UnknownInvitation(_) | Self::UnknownRole(_))
     }
 }

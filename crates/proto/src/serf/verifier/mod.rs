@@ -135,6 +135,9 @@ impl Verifier {
             return Err(TrustError::Repeated);
         }
         self.check_time(now, proof)?;
+        if self.replays.may_have_forgotten(self.date(now), proof) {
+            return Err(TrustError::Forgotten);
+        }
 
         let role = self.verify(now, message)?;
         self.remember(now, proof);
@@ -245,7 +248,7 @@ pub(crate) fn check_record(credential: &Credential, entry: &Entry) -> Result<(),
     if is_valid { Ok(()) } else { Err(TrustError::OtherCluster) }
 }
 
-/// The address and the meta data in the proof of a member state.
+/// The address and the meta data in the proof of a member state, or of a reply "alive".
 pub(crate) fn read_announcement(proof: &Proof) -> Option<(Address, &[u8])> {
     let (len, rest) = proof.attachment().split_first()?;
     let (host, rest) = rest.split_at_checked(usize::from(*len))?;
