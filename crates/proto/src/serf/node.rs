@@ -404,6 +404,12 @@ impl Node {
         &self.gossip
     }
 
+    /// Returns some of the peers that this node has dialled since the last call, and that have another gossip key.
+    #[doc(hidden)]
+    pub fn take_key_mismatches(&mut self) -> Vec<Peer> {
+        self.gossip.take_key_mismatches()
+    }
+
     /// Counters of the Serf layer.
     pub fn stats(&self) -> &Stats {
         &self.cx().stats
@@ -834,6 +840,7 @@ impl Node {
         if let Some(winner) = self.layer.begin_winner_ping() {
             self.start_bare_ping(Task::PingWinner, winner);
         }
+        self.layer.restore_members(&mut self.gossip);
         self.call_contacts();
         self.layer.remove_former_self();
         self.layer.follow_roster();

@@ -1,7 +1,8 @@
 //! The member events of a node that enforces roles. They report only verified members, with their signed tags.
 //!
 //! Claims about members are unsigned. So before it reports a departure, the node asks the member at its signed address.
-//! A signed reply cancels the event.
+//! A signed reply cancels the event, and corrects the member list. A host that claims the name of an unverified member
+//! gets the same question.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -18,14 +19,14 @@ use crate::serf::members::table::{Record, Table};
 use crate::serf::trust::proof::Statement;
 use crate::serf::trust::records::Need;
 use crate::serf::trust::{Proof, TrustError, VerifiedMember};
-use crate::serf::verifier::Signed;
+use crate::serf::verifier::{Signed, read_announcement};
 use crate::swim::{Address, Identity, Instant, Name, Peer, TimeMap};
 
 /// The node asks this often within a second, because datagrams get lost.
 const QUESTIONS: u32 = 4;
 const QUESTION_PAUSE: Duration = Duration::from_millis(250);
 
-/// The pause after a reply. The member list still has the member as gone, so its real failure would change nothing there.
+/// The pause after a reply. If the member list still has the member as gone, its real failure changes nothing there.
 const RECHECK_PAUSE: Duration = Duration::from_secs(5);
 
 /// One signature serves the replies of this long, so questions cost almost no CPU time.
@@ -39,14 +40,17 @@ pub(crate) struct VerifiedEvents {
     invitations: BTreeMap<Name, u64>,
     /// The members whose record, state or role may have changed.
     changed: BTreeSet<Name>,
-    /// The members whose departure is in doubt.
+    /// The members whose departure or address is in doubt.
     checks: TimeMap<Name, Check>,
+    /// The members that the list has as gone or at another address, although they have replied.
+    corrections: Vec<Identity>,
     reply: Option<(Instant, Proof)>,
 }
 
 /// The questions to one member.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Check {
+    addr: Address,
     /// A reply must repeat it. So a flood from elsewhere can neither cost signatures nor displace the true reply.
     id: u64,
     questions: u32,
@@ -54,8 +58,8 @@ struct Check {
 }
 
 impl Check {
-    fn new(cx: &mut Context) -> Self {
-        Self { id: cx.rng.next_u64(), questions: 0, replies: 0 }
+    fn new(cx: &mut Context, addr: Address) -> Self {
+        Self { addr, id: cx.rng.next_u64(), questions: 0, replies: 0 }
     }
 }
 
@@ -85,7 +89,23 @@ impl VerifiedEvents {
 
     /// The members whose departure is not reported yet.
     pub(crate) fn in_doubt(&self) -> Vec<&[u8]> {
-        self.reported.keys().filter(|name| self.checks.get(*name).is_some()).map(Name::as_bytes).collect()
+        let is_in_doubt = |name: &&Name| self.checks.get(*name).is_some() && self.is_reported_present(name);
+        self.reported.keys().filter(is_in_doubt).map(Name::as_bytes).collect()
+    }
+
+    fn is_reported_present(&self, name: &Name) -> bool {
+        self.reported.get(name).is_some_and(|last| last.status.is_present())
+    }
+
+    /// Asks a second address that claims a name, unless a verified member has that name.
+    pub(crate) fn ask_claimant(&mut self, cx: &mut Context, name: &Name, claimant: &Address) {
+        if !self.is_reported_present(name) && self.checks.get(name).is_none() {
+            self.checks.insert(name.clone(), cx.now(), Check::new(cx, claimant.clone()));
+        }
+    }
+
+    pub(crate) fn take_corrections(&mut self) -> Vec<Identity> {
+        mem::take(&mut self.corrections)
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
@@ -110,15 +130,17 @@ impl VerifiedEvents {
 
         let now = cx.now();
         while let Some((_, name, check)) = self.checks.pop_if(|due| due <= now) {
-            let Some(reported) = self.reported.get(&name) else { continue };
             if check.questions < QUESTIONS && !cx.is_me(name.as_bytes()) {
                 let question = extension::encode(cx, Kind::AliveRequest, check.id, 0, &true);
-                cx.send(Peer::new(reported.identity.addr.clone(), name.clone()), question);
+                cx.send(Peer::new(check.addr.clone(), name.clone()), question);
                 self.checks.insert(
                     name,
                     now + QUESTION_PAUSE,
                     Check { questions: check.questions + 1, ..check },
                 );
+                continue;
+            }
+            if !self.is_reported_present(&name) {
                 continue;
             }
 
@@ -154,7 +176,7 @@ impl VerifiedEvents {
 
         if last.status.is_present() {
             if self.checks.get(name).is_none() {
-                self.checks.insert(name.clone(), cx.now(), Check::new(cx));
+                self.checks.insert(name.clone(), cx.now(), Check::new(cx, last.identity.addr.clone()));
             }
         } else if let Some(record) = record {
             if (last.status, record.status()) == (Status::Failed, Status::Left) {
@@ -178,23 +200,33 @@ impl VerifiedEvents {
         self.reported.insert(change.identity.name.clone(), change);
     }
 
-    /// Answers a peer that has this node as gone.
+    /// Answers a peer that has this node as gone, or at another address.
     pub(crate) fn receive_question(&mut self, cx: &mut Context, from: &Address, header: Header<'_>) {
         let Some(verifier) = cx.verifier.as_ref().filter(|_| cx.is_alive()) else { return };
 
         let now = cx.now();
         self.reply.take_if(|(signed, _)| now.since(*signed) > REPLY_AGE_MAX);
-        let sign = || (now, verifier.sign(now, Statement::Alive(cx.name().as_bytes()), &[]));
+        let sign =
+            || (now, verifier.sign(now, Statement::Alive(cx.name().as_bytes()), verifier.announcement()));
         let (_, proof) = self.reply.get_or_insert_with(sign);
 
         let reply = extension::encode(cx, Kind::Alive, header.id, 0, &proof.as_bytes());
         cx.send(Peer::new(from.clone(), header.from.into()), reply);
     }
 
-    /// Handles the reply of a member whose departure is in doubt.
-    pub(crate) fn receive_reply(&mut self, cx: &mut Context, header: Header<'_>, proof: &[u8]) {
+    /// Handles the reply to a question. `state` is the proof of the member's stored state.
+    pub(crate) fn receive_reply(
+        &mut self,
+        cx: &mut Context,
+        table: &Table,
+        header: Header<'_>,
+        proof: &[u8],
+        state: Option<&Proof>,
+    ) {
         let (now, name) = (cx.now(), header.from);
-        let Some((due, &check)) = self.checks.get(name) else { return };
+        let Some((due, check)) = self.checks.get(name).map(|(due, check)| (due, check.clone())) else {
+            return;
+        };
         let is_awaited = check.id == header.id && check.replies < check.questions;
         let Some(verifier) = cx.verifier.as_mut().filter(|_| is_awaited) else { return };
 
@@ -202,10 +234,36 @@ impl VerifiedEvents {
         let statement = Statement::Alive(name);
         let signed =
             Signed { source: None, proof: proof.as_ref(), statement, author: name, need: Need::Invitation };
-        match verifier.verify_once(now, signed) {
-            Ok(_) => self.checks.insert(name.into(), now + RECHECK_PAUSE, Check::new(cx)),
-            Err(_) => self.checks.insert(name.into(), due, Check { replies: check.replies + 1, ..check }),
-        };
+        if verifier.verify_once(now, signed).is_err() {
+            self.checks.insert(name.into(), due, Check { replies: check.replies + 1, ..check });
+            return;
+        }
+
+        // The reply of version 0.2 has no announcement. The address must be signed, because any host can pass on a reply.
+        let announcement = proof.iter().chain(state).find_map(read_announcement);
+        let name = Name::from(name);
+        if let Some((addr, meta)) = announcement.filter(|(addr, _)| addr.same_socket(&check.addr)) {
+            self.correct(table, &name, addr, meta);
+        }
+
+        if self.is_reported_present(&name) {
+            self.checks.insert(name, now + RECHECK_PAUSE, Check::new(cx, check.addr));
+        } else {
+            self.checks.remove(&name);
+        }
+    }
+
+    /// Queues a correction, unless the member is listed as present at this address.
+    fn correct(&mut self, table: &Table, name: &Name, addr: Address, meta: &[u8]) {
+        let listed = table.get(name.as_bytes());
+        if listed.is_some_and(|record| record.status().is_present() && record.addr().same_socket(&addr)) {
+            return;
+        }
+
+        // Versions are unsigned. The member refutes wrong ones.
+        let reported = self.reported.get(name).map(|last| &last.identity);
+        let Some(known) = reported.or_else(|| listed.map(Record::identity)) else { return };
+        self.corrections.push(Identity { addr, meta: meta.into(), ..Identity::clone(known) });
     }
 }
 

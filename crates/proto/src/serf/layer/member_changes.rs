@@ -205,6 +205,9 @@ impl Layer {
 
     pub(super) fn name_claimed_twice(&mut self, existing: &swim::Member, other: &Address) {
         self.disputes.record_claim(self.cx.now(), &existing.name, other);
+        if self.cx.enforces_roles() {
+            self.verified_events.ask_claimant(&mut self.cx, &existing.name, other);
+        }
         if let Some(query) =
             self.conflict.report(&mut self.cx, self.members.table(), &existing.identity, other)
         {

@@ -133,11 +133,15 @@ impl Layer {
 
         let table = self.members.table();
         match kind {
+            // A reply would pull a restarted node back into a cluster that it has left, and has not joined again.
+            extension::Kind::AliveRequest if table.len() <= 1 && !self.recovery.first_state().is_merged() => {
+            }
             extension::Kind::AliveRequest => {
                 self.verified_events.receive_question(&mut self.cx, from, header)
             }
             extension::Kind::Alive => {
-                self.verified_events.receive_reply(&mut self.cx, header, body.str()?);
+                let state = self.replica.state_proof(header.from);
+                self.verified_events.receive_reply(&mut self.cx, table, header, body.str()?, state);
             }
             _ if is_request => self.requests.receive(&mut self.cx, table, from, kind, header, body)?,
             _ => self.replica.receive(&mut self.cx, table, &from.host, kind, header, body)?,

@@ -5,7 +5,7 @@ use crate::serf::event;
 use crate::serf::request::RequestError;
 use crate::serf::resumption::Resumption;
 use crate::serf::trust::{self, TrustError, VerifiedMember};
-use crate::swim::Name;
+use crate::swim::{Cx, Gossip, LoggedName, Name, Severity, Topic};
 
 impl Layer {
     /// `None` if the node lists no member with this name.
@@ -60,6 +60,18 @@ impl Layer {
         let replica = &self.replica;
         self.verified_events
             .advance(&mut self.cx, self.members.table(), |cx, record| replica.verify_member(cx, record));
+    }
+
+    /// Lists the members as alive that have proven it with a signed reply. From then on, probes watch them again.
+    pub(crate) fn restore_members(&mut self, gossip: &mut Gossip) {
+        for member in self.verified_events.take_corrections() {
+            let (name, addr) = (LoggedName(member.name.as_bytes()), &member.addr);
+            let text =
+                format_args!("restoring a member after its signed reply: member={name} address={addr}");
+            self.cx.notice(Severity::Info, Topic::Refute, text);
+
+            gossip.declare_alive(&mut Cx::new(self.cx.now(), self, None), &member);
+        }
     }
 
     /// Takes the members that are verified as reported.

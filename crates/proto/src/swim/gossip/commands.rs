@@ -7,9 +7,10 @@ use super::Gossip;
 use crate::swim::command::{Command, CommandId, Failure, KeyChange, KeyringError, Outcome};
 use crate::swim::config::META_MAX;
 use crate::swim::cx::Cx;
+use crate::swim::delegate::Claim;
 use crate::swim::exchange::request::Purpose;
 use crate::swim::finding::Evidence;
-use crate::swim::identity::{Name, Peer};
+use crate::swim::identity::{Identity, Name, Peer};
 use crate::swim::members::update::Update;
 use crate::swim::message::Piggyback;
 use crate::swim::time::Instant;
@@ -150,6 +151,20 @@ impl Gossip {
 
         let incarnation = self.view.members()[slot].incarnation;
         self.apply_dead(cx, &Accusation { incarnation, node: name, from: name }, Evidence::Unknown);
+    }
+
+    /// Declares that another member is alive, as if it had refuted all claims itself. A node that has its name at another
+    /// address counts as left.
+    pub(crate) fn declare_alive(&mut self, cx: &mut Cx<'_>, member: &Identity) {
+        self.env.set_time(cx.now());
+        let name = member.name.as_bytes();
+        if self.view.members().get(name).is_some_and(|listed| listed.addr != member.addr) {
+            self.declare_left(cx, name);
+        }
+
+        let listed = self.view.members().get(name).map(|listed| listed.incarnation);
+        let known = listed.or_else(|| self.view.departed_incarnation(cx.now(), name)).unwrap_or_default();
+        self.apply_alive(cx, &Claim::alive(member, known.saturating_add(1)));
     }
 
     pub(crate) fn change_keyring(&mut self, change: KeyChange) -> Result<(), KeyringError> {

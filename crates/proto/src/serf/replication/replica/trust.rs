@@ -108,6 +108,11 @@ impl Replica {
         self.sets.states.sign_own_state(cx, has_peers);
     }
 
+    /// The proof of part 0 of a member's state, also if that is hidden.
+    pub(crate) fn state_proof(&self, name: &[u8]) -> Option<&trust::Proof> {
+        self.sets.store(Set::MemberStates).get(name)?.proof.as_ref()
+    }
+
     pub(crate) fn verify_member(&self, cx: &Context, listed: &Record) -> Result<VerifiedMember, TrustError> {
         let verifier = cx.verifier.as_ref().ok_or(TrustError::NoCredential)?;
         self.sets.states.verify_member(&verifier.records, listed)
