@@ -41,6 +41,8 @@ enum PeerCall {
     RecordsDigest,
     /// The number of values that this agent keeps only because of `trust_audit`.
     UnsignedValues,
+    /// The values after this key that this agent keeps although their writer has lost its right.
+    RetainedValues(String),
 }
 
 /// Why a call is rejected. The text is the message for the caller.
@@ -76,6 +78,7 @@ impl PeerCall {
 
             name::TRUST_DIGEST => Self::RecordsDigest,
             name::TRUST_UNSIGNED => Self::UnsignedValues,
+            name::TRUST_RETAINED => Self::RetainedValues(decode(body)?),
             _ => return Err(InvalidCall::Unknown(name.to_owned())),
         })
     }
@@ -83,9 +86,11 @@ impl PeerCall {
     /// Checks the role of the sender. The match has no default, so a new call must be added.
     fn authorize(&self, core: &Core, request: &Request) -> Result<(), TrustError> {
         match self {
-            Self::CheckKeys(_) | Self::BeginRotation(_) | Self::ApplyOrder(_) | Self::UnsignedValues => {
-                core.authorize_call(request, None)
-            }
+            Self::CheckKeys(_)
+            | Self::BeginRotation(_)
+            | Self::ApplyOrder(_)
+            | Self::UnsignedValues
+            | Self::RetainedValues(_) => core.authorize_call(request, None),
             Self::Restart(_) | Self::Drain(_) | Self::SetWeight(_) => {
                 core.authorize_call(request, Some(Right::Maintain))
             }
@@ -146,7 +151,8 @@ async fn execute(core: &Core, request: &Request) -> Result<Vec<u8>, PeerCallFail
             encode(&core.query_results().progress(&request.from, id, PROGRESS_WAIT).await)
         }
         PeerCall::UnsignedValues => encode(&core.unsigned_values()),
-        PeerCall::RecordsDigest => encode(&core.node().trust().records_digest()),
+        PeerCall::RetainedValues(after) => encode(&core.retained_values(&after)),
+        PeerCall::RecordsDigest => encode(&core.node().trust().settled_records_digest()),
         PeerCall::TestAvailability => {
             let tested = timeout_at(request.deadline.into(), core.availability().test()).await;
             encode(&tested.map_err(|_| PeerCallFailure::SlowChecks)?.with_run_id(core.run_id()))

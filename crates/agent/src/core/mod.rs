@@ -3,6 +3,7 @@
 //! The servers in [`crate::api`] decode a request, call one method of [`Core`], and encode its result. The core imports
 //! none of them. The `Display` of its errors is the text for clients, in the words of HashiCorp's agent.
 
+mod admin;
 pub(crate) mod availability;
 pub(crate) mod catalog;
 pub(crate) mod data_dir;

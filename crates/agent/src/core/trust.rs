@@ -1,25 +1,23 @@
-//! Invitations and roles: what the commands read, the records that they add, and the rights of this node and its peers.
+//! Invitations and roles: what the commands read,  and the rights of this node and its peers.
 
 use std::collections::BTreeMap;
 use std::iter;
-use std::time::Duration;
 
 use base64ct::{Base64, Encoding};
-use serfdom::proto::serf::trust::Record;
 use serfdom::proto::serf::trust::covers_name;
 use serfdom::proto::serf::{PROTOCOL_VERSION_MAX, Readiness};
 use serfdom::proto::trees::CollectTree;
 use serfdom::proto::wire::tags::encode_pairs;
 use serfdom::trust::{Right, Role, TrustError};
-use serfdom::{Error, Failure, Member, Name, Request, Serf, Status};
-use serfdom_client::remote::trust::{self as document, Access, Added};
+use serfdom::{Member, Name, Request, Serf, Status};
+use serfdom_client::remote::trust::{self as document, Access};
 use serfdom_client::remote::wire::name;
-use tokio::time::{Instant, sleep};
 
 use super::Core;
+use super::admin::CONFIRMATION_TIMEOUT;
 use super::peers;
-use super::values::error::ValueError;
 use crate::model::confirmation::unlisted_absent;
+use crate::model::trust::{auditing, is_finished, key_fingerprints};
 use crate::support::text::lossy;
 
 pub(crate) const INVITE_ANEW: &str =
@@ -28,19 +26,19 @@ pub(crate) const INVITE_ANEW: &str =
 /// The number of join addresses in an invitation.
 const SEEDS_MAX: usize = 5;
 
-/// The number of keys that a result names. All keys of a cluster would not fit into a response.
-const NAMED_KEYS_MAX: usize = 1000;
-
-/// How long the agent waits for a peer to have a record. Gossip usually takes milliseconds.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
-const CONFIRMATION_PAUSE: Duration = Duration::from_millis(20);
-const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-
 impl Core {
     /// `None` if the agent has no identity. The result has the members and the records of a node that has caught up.
     pub(crate) async fn trust_status(&self) -> Option<document::Status> {
         self.serf.wait_for_readiness(Readiness::HasState).await;
         let trust = self.serf.trust();
+        // These are read first, so that a change in between makes the next one fail.
+        let role_stamps = trust
+            .records()
+            .into_iter()
+            .filter_map(|record| {
+                Some((lossy(record.key().as_bytes().strip_prefix(b"role/")?), record.stamp()))
+            })
+            .collect_tree();
         let status = trust.status()?;
         let (next_role_stamp, next_floor) = (trust.next_role_stamp(&status), trust.next_floor(&status));
 
@@ -71,6 +69,16 @@ impl Core {
             invitation.map_or(&mut unverified, |it| verified.entry(it.id).or_default()).push(member);
         }
 
+        let key_fingerprints = key_fingerprints(&self.serf);
+        let intents = Vec::from_iter(status.intents.iter().map(|intent| document::Intent {
+            id: shown_id(intent.invitation),
+            names: intent.names.clone(),
+            exposed_keys: intent.exposed_keys.clone(),
+            stamp: intent.stamp,
+            is_finished: is_finished(intent, &status, &key_fingerprints),
+        }));
+        let auditing = auditing(&self.serf, &status).map(|name| lossy(name.as_bytes())).collect();
+
         let invitations = status.invitations.into_iter().map(|invitation| document::Invitation {
             id: shown_id(invitation.id),
             members: verified.remove(&invitation.id).unwrap_or_default(),
@@ -89,6 +97,13 @@ impl Core {
             excluded: self.rotations.incomplete_exclusion().await,
             next_role_stamp,
             next_floor,
+            takes_requests: true,
+            node: lossy(self.name().as_bytes()),
+            possibly_stale: self.serf.values().status().is_possibly_stale,
+            role_stamps,
+            intents,
+            key_fingerprints,
+            auditing,
         })
     }
 
@@ -108,25 +123,8 @@ impl Core {
         }
     }
 
-    /// Adds a record in base64, and waits until another member has it with the values that were signed anew.
-    pub(crate) async fn add_record(&self, encoded: &str) -> Result<Added, ValueError> {
-        let record = Base64::decode_vec(encoded).ok().and_then(|bytes| Record::from_bytes(&bytes));
-        let invalid = || TrustError::Invalid("the record is damaged, or needs a later agent".into());
-        let record = record.ok_or_else(|| ValueError::Node(Error::Failed(Failure::Trust(invalid()))))?;
-
-        self.serf.wait_for_readiness(Readiness::HasState).await;
-        let key = record.key().clone();
-        let result = self.serf.trust().add_record(record).await;
-        let mut keys = result.map_err(|error| ValueError::of(&self.serf, error))?;
-        let count = keys.len();
-        log::info!(target: "agent", "added a record of the admin key: record={key} signed_values={count}");
-
-        keys.truncate(NAMED_KEYS_MAX);
-        Ok(Added { count, keys, unconfirmed: self.await_peer(count > 0).await.err() })
-    }
-
     /// The other verified agents with this status.
-    fn verified_agents(&self, status: Status) -> Vec<Name> {
+    pub(super) fn verified_agents(&self, status: Status) -> Vec<Name> {
         let members = self.serf.trust().members().into_iter().map(|verified| verified.member);
         let agents =
             members.filter(|it| it.status == status && it.name != *self.name() && it.accepts_calls());
@@ -155,33 +153,6 @@ impl Core {
             reason: None,
         };
         counts.into_iter().map(listed).collect()
-    }
-
-    /// Waits until a verified peer has the records of this node and any new values, unless the node has no such peer.
-    async fn await_peer(&self, has_new_values: bool) -> Result<(), String> {
-        let peers = self.verified_agents(Status::Alive);
-        if peers.is_empty() {
-            let is_alone =
-                self.verified_agents(Status::Failed).is_empty() && unlisted_absent(&self.serf).is_empty();
-            return if is_alone { Ok(()) } else { Err("all other verified members have failed".to_owned()) };
-        }
-
-        let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
-        for peer in peers.iter().cycle() {
-            let theirs = peers::call::<u64>(&self.serf, peer, name::TRUST_DIGEST, &(), CALL_TIMEOUT).await;
-            if theirs.is_ok_and(|theirs| theirs == self.serf.trust().records_digest()) {
-                break;
-            }
-            if Instant::now() >= deadline {
-                return Err(format!("no member has confirmed the record within {CONFIRMATION_TIMEOUT:?}"));
-            }
-            sleep(CONFIRMATION_PAUSE).await;
-        }
-
-        if has_new_values {
-            self.values.flush(2).await.map_err(|error| error.to_string())?;
-        }
-        Ok(())
     }
 
     /// Checks that the sender of a call has the role `admin`, or else `right` for the name of this node.

@@ -144,8 +144,20 @@ faults! {
         "With a data directory, its log names a file with them. Restore those that you need with `serf kv import`.";
     RefusedMessage { text: String, ago: u64 }: "refused", "Its check of roles has failed {ago}s ago: {text}.",
         "Invite the sender, or extend its role with `serf trust role`. If it was stolen, run `serf revoke`.";
-    UnsignedValues { count: usize }: "unsigned-values", "Without 'trust_audit', it would drop {count} value(s) that no role allows.",
+    UnsignedValues { count: usize }: "unsigned-values", "It has {count} value(s) that no role allows, so members without 'trust_audit' refuse them.",
         "Give all members their invitations, and then run `serf trust collect`.";
+    AuditMode: "audit-mode", "It has 'trust_audit' set, so it obeys any machine that knows the gossip key.",
+        "Once all members have invitations, remove 'trust_audit' on that node and run `serf restart` there.";
+    UnfinishedRevocation { names: String, id: u64 }: "revocation-unfinished",
+        "The revocation of '{names}' is not finished, so that machine may still have access.",
+        "Run `serf revoke {id:016x}` on any admin. Add -keep-key if the machine has been wiped.";
+    RetainedValues { count: usize }: "retained-values",
+        "It retains {count} value(s) from a writer that has lost its right, so new members do not receive them.",
+        "To keep them, run `serf trust adopt NODE` on an admin. To discard one, overwrite or delete its key.";
+    IncompleteValues { members: usize, example: String }: "values-incomplete",
+        "Its copy of the values may be incomplete, because {members} member(s) such as '{example}' retain values that it \
+         cannot verify.",
+        "Run `serf trust adopt NODE` on an admin, with the name of such a member.";
     NoInvitation: "unverified", "It has no valid invitation, so a node that enforces roles ignores it.",
         "Start it with a file from `serf invite`. HashiCorp's agents cannot have one.";
     Unverified { reason: String }: "unverified", "A node that enforces roles ignores it: {reason}.",

@@ -8,6 +8,7 @@ use serfdom::{Member, Name, Serf, Status};
 use super::fault::Fault;
 use crate::model::service::announcement::Announcement;
 use crate::model::service::shell_word;
+use crate::model::trust::{is_finished, key_fingerprints};
 use crate::support::text::{list, logged_name};
 
 /// An older refusal is no finding.
@@ -20,11 +21,19 @@ const NAMED_MAX: usize = 8;
 pub(super) fn examine<'a>(serf: &Serf, members: &'a [Member]) -> (Vec<Fault>, Vec<(&'a Name, Fault)>) {
     let Some(status) = serf.trust().status() else { return Default::default() };
 
-    let recent = status.refusals.into_iter().filter(|(_, age)| *age <= REFUSAL_AGE_MAX);
+    let recent = status.refusals.iter().cloned().filter(|(_, age)| *age <= REFUSAL_AGE_MAX);
     let mut own: Vec<Fault> =
         recent.map(|(text, age)| Fault::RefusedMessage { text, ago: age.as_secs() }).collect();
     if status.is_audit && status.invalid_values > 0 {
         own.push(Fault::UnsignedValues { count: status.invalid_values });
+    }
+
+    let keys = key_fingerprints(serf);
+    for intent in status.intents.iter().filter(|intent| !is_finished(intent, &status, &keys)) {
+        own.push(Fault::UnfinishedRevocation {
+            names: logged_name(intent.names.as_bytes()),
+            id: intent.invitation,
+        });
     }
 
     let mut of_members = Vec::new();
@@ -36,6 +45,9 @@ pub(super) fn examine<'a>(serf: &Serf, members: &'a [Member]) -> (Vec<Fault>, Ve
             None => None,
         };
         of_members.extend(fault.map(|fault| (&member.name, fault)));
+        if status.auditing.contains(&member.name) {
+            of_members.push((&member.name, Fault::AuditMode));
+        }
     }
     (own, of_members)
 }
@@ -58,5 +70,8 @@ fn beyond_role(serf: &Serf, verified: VerifiedMember) -> Option<Fault> {
 }
 
 fn flag_for_tag(tag: &str) -> String {
-    if tag.starts_with("service=") { format!("-{tag}") } else { format!("-tag={tag}") }
+    match tag.split_once('=') {
+        Some((key, name)) if key.eq_ignore_ascii_case("service") => format!("-service={name}"),
+        _ => format!("-tag={tag}"),
+    }
 }

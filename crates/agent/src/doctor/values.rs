@@ -8,6 +8,7 @@ use serfdom::{Name, Serf};
 
 use super::fault::Fault;
 use crate::model::confirmation::{Unconfirmed, describe_awaited};
+use crate::support::text::logged_name;
 
 /// From this share of a quota of live values on, the doctor reports it.
 const FULL_PERCENT: usize = 80;
@@ -28,6 +29,13 @@ pub(super) fn of_store(status: &Status) -> Vec<Fault> {
     let mut faults = Vec::new();
     if status.is_apart {
         faults.push(Fault::Apart { members: status.foreign.len() });
+    }
+    if status.retained > 0 {
+        faults.push(Fault::RetainedValues { count: status.retained });
+    }
+    if let members @ [first, ..] = &status.retained_elsewhere[..] {
+        faults
+            .push(Fault::IncompleteValues { members: members.len(), example: logged_name(first.as_bytes()) });
     }
     if let Some(lag) = status.lag {
         faults.push(Fault::ValuesLag { seconds: lag.as_secs() });

@@ -23,5 +23,6 @@ pub(crate) mod tags;
 pub(crate) mod testing;
 pub(crate) mod text_map;
 pub(crate) mod tokens;
+pub(crate) mod trust;
 mod verdict;
 pub(crate) mod view;

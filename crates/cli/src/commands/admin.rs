@@ -1,32 +1,42 @@
 //! What `serf trust`, `serf invite` and `serf revoke` share: the admin key, the calls, and the file of an invitation.
 
+use std::io;
 use std::path::Path;
 
 use base64ct::{Base64, Encoding};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serfdom::files::{create_private, replace};
 use serfdom::proto::serf::trust::Record;
 use serfdom::trust::{AdminKey, Credential, read_admin_key};
 use serfdom_agent::command_line::to_string_pretty;
-use serfdom_client::remote::trust::{Access, Added, Member as Listed, Status};
+use serfdom_client::os_error;
+use serfdom_client::remote::trust::{Access, Added, Member as Listed, Publication, Request, Status};
 use serfdom_client::remote::wire::{UNKNOWN_CALL, name};
-use serfdom_client::remote::{self, CallError};
+use serfdom_client::remote::{self, CallError, values};
 
 use super::*;
+use crate::output::warn_if_stdout_is_readable;
 
 pub(super) const ADMIN_KEY: Flag = Flag::text("admin-key", "PATH")
     .or("admin.key")
     .env("SERF_ADMIN_KEY_FILE")
-    .help("The file with the admin key. It signs the change, and no agent receives it.");
+    .help("Read the admin key from this file. The key only signs the change, and is never sent to an agent.");
 
-pub(super) const JOIN: Flag = Flag::list("join", "ADDRESS")
-    .help("Let the invited machine join this address. Default: those of some live members.");
+pub(super) const JOIN: Flag = Flag::list("join", "ADDRESS").help(
+    "Have the invited machine join this address. By default, it gets the addresses of a few live members.",
+);
 
 pub(super) const BIND: Flag = Flag::text("bind", "ADDRESS")
-    .help("Let the invited agent listen on this address, such as 0.0.0.0. The Debian package listens only on loopback.");
+    .help("Have the invited agent listen on this address, such as 0.0.0.0. The Debian package listens only on loopback.");
+
+pub(super) const OUT: Flag = Flag::text("out", "PATH")
+    .help("Write the invitation to this new file, which only you can read, instead of printing it.");
 
 /// The number of members that a message names.
-const NAMED_MAX: usize = 10;
+pub(super) const NAMED_MAX: usize = 10;
+/// This many of the longest names fit into a request.
+const NAMES_PER_REQUEST: usize = 500;
 
 /// An agent that takes longer for a record is signing many values.
 const QUICK: Duration = Duration::from_secs(2);
@@ -41,16 +51,7 @@ pub(super) struct Admin {
 impl Admin {
     pub(super) async fn connect(flags: &Flags) -> Result<Self> {
         let path = flags.text("admin-key");
-        if !Path::new(&path).exists() {
-            return Err(format!(
-                "There is no admin key in '{path}'. Name the file of `serf trust init` with -admin-key."
-            )
-            .into());
-        }
-        let text = read_secret("admin key", &path)?.text;
-        let key = read_admin_key(&text)
-            .map_err(|error| format!("Error reading the admin key in '{path}': {error}"))?;
-
+        let key = read_key(flags)?;
         let agent = connect(flags).await?;
         let status = required_status(&agent).await?;
         let cluster = format!("{:016x}", key.cluster());
@@ -66,16 +67,89 @@ impl Admin {
 
     /// Passes a record to the agent, and waits until it has spread.
     pub(super) async fn add(&self, record: &Record) -> Result<Added> {
-        let body = Base64::encode_string(&record.to_bytes());
-        let mut added = std::pin::pin!(call(&self.agent, name::TRUST_ADD, &body));
+        self.publish(record, Publication::default()).await
+    }
+
+    /// Like [`Admin::add`], with conditions. An agent of version 0.2 checks none.
+    pub(super) async fn publish(&self, record: &Record, conditions: Publication) -> Result<Added> {
+        let record = Base64::encode_string(&record.to_bytes());
+        let mut added = std::pin::pin!(async {
+            if self.status.takes_requests {
+                request(&self.agent, Request::Publish(Publication { record, ..conditions })).await
+            } else {
+                call(&self.agent, name::TRUST_ADD, &record).await
+            }
+        });
         if let Ok(result) = timeout(QUICK, &mut added).await {
             return result;
         }
 
         error_line(
-            "==> Waiting until the agent has signed the affected values, and another member has them...",
+            "==> Waiting until the agent has signed the affected values, and its peers have stored them...",
         );
         added.await
+    }
+}
+
+pub(super) fn read_key(flags: &Flags) -> Result<AdminKey> {
+    let path = flags.text("admin-key");
+    if !Path::new(&path).exists() {
+        return Err(format!(
+            "There is no admin key in '{path}'. Name the file of `serf trust init` with -admin-key."
+        )
+        .into());
+    }
+    let text = read_secret("admin key", &path)?.text;
+    let key =
+        read_admin_key(&text).map_err(|error| format!("Error reading the admin key in '{path}': {error}"))?;
+    Ok(key)
+}
+
+pub(super) async fn request<T: DeserializeOwned>(agent: &Client, request: Request) -> Result<T> {
+    call(agent, name::TRUST_ADMIN, &request).await
+}
+
+/// Waits until the live members have the agent's records. Returns the escaped names of those that have not confirmed it.
+pub(super) async fn await_live_members(agent: &Client) -> Result<Vec<String>> {
+    let live = |status: Status| {
+        Vec::from_iter(
+            status
+                .members()
+                .filter(|it| it.status == "alive" && it.name != status.node)
+                .map(|it| it.name.clone()),
+        )
+    };
+    let lagging = await_members(agent, &live(required_status(agent).await?)).await?;
+
+    // A member that has failed meanwhile catches up when it returns.
+    let still_live = live(required_status(agent).await?);
+    Ok(lagging.iter().filter(|name| still_live.contains(name)).map(escape_control).collect())
+}
+
+/// Returns those of these members that have not confirmed in time that they have the agent's records.
+pub(super) async fn await_members(agent: &Client, names: &[String]) -> Result<Vec<String>> {
+    let mut lagging = Vec::new();
+    for names in names.chunks(NAMES_PER_REQUEST) {
+        lagging.extend(request::<Vec<String>>(agent, Request::Confirm(names.to_vec())).await?);
+    }
+    Ok(lagging)
+}
+
+/// Points out the values that still need a signature. New signatures may take a moment to reach the members that retain them.
+pub(super) async fn warn_of_retained(agent: &Client) {
+    let deadline = tokio::time::Instant::now() + QUICK;
+    while let Ok(Some(status)) = values::status(agent).await {
+        let command = match status.retained_elsewhere.first() {
+            _ if status.retained > 0 => "serf trust adopt".to_owned(),
+            Some(member) => format!("serf trust adopt {}", argument(member, "NODE")),
+            None => return,
+        };
+        if tokio::time::Instant::now() >= deadline {
+            return info::warn(&format!(
+                "some values are retained without a valid signature. To list them, run `{command} -dry-run` on an admin"
+            ));
+        }
+        sleep(QUICK / 20).await;
     }
 }
 
@@ -87,7 +161,9 @@ pub(super) async fn call<T: DeserializeOwned>(
     remote::call(agent, name, body).await.map_err(|error| {
         let text = error.to_string();
         if matches!(error, CallError::Unsupported) || text.contains(UNKNOWN_CALL) {
-            return "Error: the agent has no invitations; upgrade it to this version of Serfdom".into();
+            let lack =
+                if name == name::TRUST_ADMIN { "is too old for this command" } else { "has no invitations" };
+            return format!("Error: the agent {lack}; upgrade it to this version of Serfdom").into();
         }
         format!("Error: {}", escape_control(text)).into()
     })
@@ -118,6 +194,10 @@ pub(super) fn print_signed(added: &Added, heading: &str, out: &mut Output) {
     }
 
     out.line_unless_json(format!("==> Kept {} {heading}:", counted(added.count as u64, "value")));
+    print_keys(added, out);
+}
+
+pub(super) fn print_keys(added: &Added, out: &mut Output) {
     for key in &added.keys {
         out.line_unless_json(format!("    {}", escape_control(key)));
     }
@@ -164,4 +244,31 @@ pub(super) fn invitation_file(flags: &Flags, credential: &Credential, access: Ac
     }
     file["identity"] = credential.to_text().as_str().into();
     to_string_pretty(&file)
+}
+
+/// Hands an invitation out, unless `commit` fails. The file of `-out` is written first, so that a wrong path changes nothing.
+pub(super) async fn hand_out<T>(
+    flags: &Flags,
+    invitation: String,
+    out: &mut Output,
+    commit: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let Some(path) = flags.given_text("out") else {
+        let result = commit.await?;
+        out.line(invitation);
+        warn_if_stdout_is_readable("Run `chmod 600` on it, and use -out=FILE next time.");
+        return Ok(result);
+    };
+
+    write_secret(&path, &(invitation + "\n")).map_err(|error| {
+        format!("Error writing the invitation to '{path}': {}. Nothing was changed.", os_error(&error))
+    })?;
+    commit.await.inspect_err(|_| drop(std::fs::remove_file(&path)))
+}
+
+/// Writes a new file that only its owner can read. It never replaces one, which may be the only admin key of a cluster.
+pub(super) fn write_secret(path: &str, text: &str) -> io::Result<()> {
+    // The empty file takes the name. Its replacement also syncs the directory.
+    create_private(Path::new(path))?;
+    replace(Path::new(path), text.as_bytes()).inspect_err(|_| drop(std::fs::remove_file(path)))
 }

@@ -1,34 +1,40 @@
 //! `serf invite`: prints the configuration file with which a machine joins.
 
 use serfdom::proto::serf::trust::{covers_name, covers_prefix};
-use serfdom::trust::create_credential;
+use serfdom::trust::{Role, create_credential};
 use serfdom_client::remote::trust::{Access, Status};
 use serfdom_client::remote::wire::name;
 
-use super::admin::{ADMIN_KEY, Admin, BIND, JOIN, call, invitation_file, require_confirmation};
+use super::admin::{
+    ADMIN_KEY, Admin, BIND, JOIN, OUT, call, hand_out, invitation_file, read_key, require_confirmation,
+};
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "invite",
     synopsis: "Prints the file with which a machine joins",
-    usage: "NAME -role=ROLE [options] > FILE",
-    about: "Print an invitation: a configuration file with the name, the encryption key, the join addresses and the \
-        identity of a member. On the new machine, run `serf agent -config-file=FILE -data-dir=DIR`. The file is a \
-        secret. It never expires, and a reinstalled machine uses it again, with the current encryption key.\n\
-        A NAME that ends with * invites a group: any number of machines whose host names begin with it. A group is \
-        revoked as a whole. The agent needs the role admin. `serf trust` creates the admin key and the roles.",
+    usage: "NAME -role=ROLE [options]",
+    about: "Create an invitation, which is a configuration file with everything a machine needs to join. On the new \
+        machine, run `serf agent -config-file=FILE -data-dir=DIR`. Keep the file secret: it works until you revoke \
+        it, even after a key rotation, so a reinstalled machine can use it again.\n\
+        A NAME that ends with * invites a group, meaning any number of machines whose names start that way. You can \
+        only revoke a group as a whole.\n\
+        You can run this on any member, as long as you have the admin key. `serf trust` creates that key and the roles.",
     has_trailing_flags: true,
     handles_data: true,
     flags: &[
         Flag::text("role", "ROLE").help("Give the machine this role: admin, or one from `serf trust role`."),
         JOIN,
         BIND,
+        OUT,
+        Flag::switch("new")
+            .help("Invite the first admin of a cluster that you are rebuilding. This needs no agent."),
         ADMIN_KEY,
     ],
     failure: "The role does not exist, the name belongs to another role, or the agent has rejected the invitation.",
     examples: &[
-        ("serf invite web-3 -role=web > web-3.json", "Invite one machine."),
-        ("serf invite 'web-*' -role=web -join=serf.example.com > web.json", "Invite a group that scales."),
+        ("serf invite web-3 -role=web -out=web-3.json", "Invite one machine."),
+        ("serf invite 'web-*' -role=web -join=serf.example.com -out=web.json", "Invite a group that scales."),
     ],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
@@ -42,19 +48,37 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         ));
     };
 
+    if flags.is_on("new") {
+        return invite_first_member(flags, &names.to_string(), &role, out).await;
+    }
+
     let admin = Admin::connect(flags).await?;
     let credential = create_credential(&admin.key, &names.to_string(), &role).map_err(failed("Error"))?;
     check(&admin.status, &credential.invitation().names, &role)?;
     let access: Access = call(&admin.agent, name::TRUST_ACCESS, &()).await?;
 
-    let added = admin.add(credential.record()).await?;
-    out.line(invitation_file(flags, &credential, access));
+    let added =
+        hand_out(flags, invitation_file(flags, &credential, access), out, admin.add(credential.record()))
+            .await?;
     if admin.status.audit {
         note(
             "this agent has 'trust_audit'. Set it on the invited machine too, until all members have invitations.",
         );
     }
     require_confirmation(&added)
+}
+
+/// The gossip key is new, because a revoked machine may know the old ones.
+async fn invite_first_member(flags: &Flags, names: &str, role: &str, out: &mut Output) -> Result {
+    if role != Role::ADMIN {
+        return Err(Failure::Usage(
+            "-new needs -role=admin, because a rebuilt cluster has no other role yet.".into(),
+        ));
+    }
+
+    let credential = create_credential(&read_key(flags)?, names, role).map_err(failed("Error"))?;
+    let access = Access { key: keygen::new_key()?, ..Access::default() };
+    hand_out(flags, invitation_file(flags, &credential, access), out, async { Ok(()) }).await
 }
 
 /// One name has one role. Otherwise a stolen member could take the name, and the DNS records, of a member with more rights.

@@ -1,11 +1,16 @@
 //! `serf revoke`: ends the rights of an invitation, and replaces the gossip key without its holder.
 
+use base64ct::{Base64, Encoding};
 use serfdom::proto::serf::trust::covers_name;
+use serfdom::trust::{Role, TrustError};
 use serfdom_agent::command_line::CollectTree;
 use serfdom_client::remote::keys::{Options, Progress};
-use serfdom_client::remote::trust::{Added, Invitation, Member as Listed, Status};
+use serfdom_client::remote::trust::{Added, Intent, Invitation, Member as Listed, Request, Status};
 
-use super::admin::{ADMIN_KEY, Admin, print_signed, require_confirmation, require_force, required_status};
+use super::admin::{
+    ADMIN_KEY, Admin, NAMED_MAX, await_live_members, print_signed, request, require_confirmation,
+    require_force, required_status, warn_of_retained,
+};
 use super::keys::rotate;
 use super::*;
 
@@ -13,20 +18,22 @@ pub(crate) const COMMAND: Command = Command {
     name: "revoke",
     synopsis: "Ends the rights of a machine",
     usage: "NAME|ID [options]",
-    about: "Revoke the invitation with this name or ID, for good. Then replace the encryption key on all verified members, \
-        so that the machine can neither act nor read. The values that it has written stay: the command lists their \
-        keys, because a thief may have changed them.\n\
-        The agent needs the role admin, and another invitation. If the key was not replaced, run the command again.",
+    about: "Revoke the invitation with this name or ID for good, and replace the gossip key so that the machine can no \
+        longer read or change anything. Members that are down fetch the new key when they return.\n\
+        The values that the machine wrote are kept. The command lists their keys so that you can check them.\n\
+        Run this on a member with the role admin. If it is interrupted, `serf status` says so, and any admin can \
+        finish it by running it again.",
     has_trailing_flags: true,
     flags: &[
-        Flag::switch("keep-key").help("Keep the encryption key. Use it for a machine that is wiped."),
-        Flag::switch("force")
-            .help("Revoke a group with live members, or shut out members without an invitation."),
+        Flag::switch("keep-key").help("Keep the gossip key. Use this for a machine that you have wiped."),
+        Flag::switch("force").help(
+            "Revoke a group with live members or an unknown ID, or shut out members that have no invitation.",
+        ),
         ADMIN_KEY,
         FORMAT,
     ],
-    document: r#"{"invitation": "3f9c2a7d5e8b1c04", "values": 1, "keys": ["status/web/3"], "rotated": true, "stale_invitations": ["web-*"], "error": null}"#,
-    failure: "Nothing was revoked, or the key was not replaced. The message tells which.",
+    document: r#"{"invitation": "3f9c2a7d5e8b1c04", "values": 1, "keys": ["status/web/3"], "rotated": true, "stale_invitations": [], "error": null}"#,
+    failure: "The machine may still have access. The message says what is left to do.",
     examples: &[
         ("serf revoke web-3", "Shut out a stolen machine."),
         ("serf revoke web-3 -keep-key", "End the invitation of a machine that is wiped."),
@@ -35,18 +42,23 @@ pub(crate) const COMMAND: Command = Command {
     ..Command::PLAIN
 };
 
+/// Most gossip keys that an intent names. The newest ones stay.
+const EXPOSED_KEYS_MAX: usize = 256;
+
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let [target] = flags.arguments.as_slice() else {
         return Err(Failure::Usage("Write one name or ID, as in `serf revoke web-3`.".into()));
     };
     let target = escape_control(target);
     let admin = Admin::connect(flags).await?;
-    let invitation = find(&admin.status, &target)?;
+    let invitation = find(flags, &admin.status, &target)?;
+    let invitation = invitation.as_ref();
     check(flags, &admin.status, invitation, &target)?;
 
     let mut added = Added::default();
-    if let Some(Invitation { id, names, .. }) = invitation {
+    if let Some(invitation @ Invitation { id, names, .. }) = invitation {
         let number = u64::from_str_radix(id, 16).map_err(failed("Error reading the ID"))?;
+        publish_intent(flags, &admin, invitation, number).await?;
         added = admin.add(&admin.key.revoke(number)).await?;
         out.line_unless_json(format!("==> Revoked the invitation {id} for '{names}'."));
         print_signed(&added, "that it has written; check them", out);
@@ -58,14 +70,18 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let mut is_rotated = false;
     if !flags.is_on("keep-key") {
         match replace_key(&admin, flags, invitation, &target, out).await {
+            // Each live member has checked its revocations before it took the key.
+            Ok(status) if status.takes_requests => (is_rotated, result) = (true, Ok(())),
             Ok(status) => (is_rotated, stale) = (true, stale_invitations(&status)),
             Err(reason) => {
-                let handle = invitation.map_or(target.as_str(), |it| handle_of(&admin.status, it));
-                result = Err(can_still_read(&reason, handle));
+                result = Err(can_still_read(&reason, id));
             }
         }
     }
 
+    if result.is_ok() && admin.status.takes_requests {
+        result = confirm(&admin.agent, id, is_rotated).await;
+    }
     if !stale.is_empty() {
         out.line_unless_json(format!(
             "==> Each invitation file has the old key now, and these may still be used: {}",
@@ -88,12 +104,76 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     result.map_err(Failure::on_stderr)
 }
 
-/// `None` if the target has no rights any more, and only the key is left to replace.
-fn find<'a>(status: &'a Status, target: &str) -> Result<Option<&'a Invitation>> {
+/// Lets every member see that the revocation has begun, and which gossip keys it must replace.
+async fn publish_intent(flags: &Flags, admin: &Admin, invitation: &Invitation, id: u64) -> Result {
+    let Status { takes_requests: true, intents, key_fingerprints, next_role_stamp, .. } = &admin.status
+    else {
+        return Ok(());
+    };
+    let earlier = intents.iter().find(|intent| intent.id == invitation.id).cloned().unwrap_or_default();
+
+    let mut keys = if flags.is_on("keep-key") { Vec::new() } else { key_fingerprints.clone() };
+    keys.extend(earlier.exposed_keys.iter().filter(|key| !key_fingerprints.contains(key)));
+    keys.truncate(EXPOSED_KEYS_MAX);
+
+    let stamp = earlier.stamp.saturating_add(1).max(*next_role_stamp);
+    let record = admin.key.begin_revocation(id, &invitation.names, keys, stamp);
+    request(&admin.agent, Request::Import(vec![Base64::encode_string(&record.to_bytes())])).await
+}
+
+/// Checks that no live member still obeys the machine.
+async fn confirm(agent: &Client, id: &str, is_rotated: bool) -> Result {
+    let lagging = await_live_members(agent).await?;
+    let status = required_status(agent).await?;
+    warn_of_retained(agent).await;
+
+    // A rotation has named them already.
+    let absent =
+        Vec::from_iter(status.members().filter(|it| it.status == "failed").map(|it| it.name.clone()));
+    if !absent.is_empty() && !is_rotated {
+        info::warn(&escape_control(format!(
+            "these members learn of the revocation only when they are back: {}",
+            first_of(&absent, NAMED_MAX)
+        )));
+    }
+
+    let (members, reason, remedy) = if !status.auditing.is_empty() {
+        (
+            &status.auditing,
+            "have 'trust_audit', so they do not enforce it",
+            "Remove that setting and restart them",
+        )
+    } else if !lagging.is_empty() {
+        (&lagging, "have not confirmed it", "Run `serf doctor`")
+    } else {
+        return Ok(());
+    };
+    let (names, id) = (escape_control(first_of(members, NAMED_MAX)), argument(id, "NAME"));
+    Err(format!("The invitation is revoked, but these members {reason}: {names}. {remedy}, and then run `serf revoke {id}`.").into())
+}
+
+/// The invitation to revoke, which may be revoked already. `None` for a member without one: only the key is left to replace.
+fn find(flags: &Flags, status: &Status, target: &str) -> Result<Option<Invitation>> {
+    let with_id = |id: &str, names: &str| {
+        let valid = status.invitations.iter().find(|it| it.id == id).cloned();
+        Some(valid.unwrap_or_else(|| Invitation {
+            id: id.into(),
+            names: names.into(),
+            ..Invitation::default()
+        }))
+    };
+
+    // The name may belong to a replacement by now.
+    let begun: Vec<&Intent> =
+        status.intents.iter().filter(|it| it.id == target || it.names == target).collect();
+    if let Some(intent) = begun.iter().find(|it| !it.is_finished || it.id == target) {
+        return Ok(with_id(&intent.id, &intent.names));
+    }
+
     let matches: Vec<_> =
         status.invitations.iter().filter(|it| it.names == target || it.id == target).collect();
     match matches[..] {
-        [invitation] => return Ok(Some(invitation)),
+        [invitation] => return check_holder(status, invitation, target).map(|()| Some(invitation.clone())),
         [] => {}
         _ => {
             let ids = Vec::from_iter(matches.iter().map(|it| it.id.as_str())).join(", ");
@@ -116,14 +196,40 @@ fn find<'a>(status: &'a Status, target: &str) -> Result<Option<&'a Invitation>> 
         .into());
     }
 
-    let is_unverified = status.unverified.iter().any(|member| member.name == target);
-    if is_unverified || status.excluded.contains(target) || status.revoked.iter().any(|id| id == target) {
+    if let Some(intent) = begun.first() {
+        return Ok(with_id(&intent.id, &intent.names));
+    }
+    if status.unverified.iter().any(|member| member.name == target) || status.excluded.contains(target) {
         return Ok(None);
     }
-    Err(format!("No invitation has the name or ID '{target}'. `serf trust list` shows them.").into())
+
+    let is_id = target.len() == 16 && target.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if is_id && (flags.is_on("force") || status.revoked.iter().any(|id| id == target)) {
+        return Ok(with_id(&target.to_lowercase(), target));
+    }
+    let hint = if is_id { " To revoke an ID that this cluster has not seen, add -force." } else { "" };
+    Err(format!("No invitation has the name or ID '{target}'. `serf trust list` shows them.{hint}").into())
+}
+
+/// Refuses a name whose member runs with another invitation, because it would stay in and receive the new key.
+fn check_holder(status: &Status, invitation: &Invitation, target: &str) -> Result {
+    let is_used =
+        |it: &&Invitation| it.id != invitation.id && it.members.iter().any(|member| member.name == target);
+    let Some(group) = status.invitations.iter().find(is_used) else { return Ok(()) };
+    Err(format!(
+        "Nothing was revoked, because '{target}' runs with the invitation of the group '{}'. To shut it out, give the \
+         other members a new invitation and run `serf revoke {}`. To revoke its unused invitation, run `serf revoke {}`.",
+        group.names, group.id, invitation.id
+    )
+    .into())
 }
 
 fn check(flags: &Flags, status: &Status, invitation: Option<&Invitation>, target: &str) -> Result {
+    match status.invitations.iter().find(|it| it.id == status.invitation) {
+        Some(own) if own.role == Role::ADMIN => {}
+        Some(own) => return Err(format!("Error: {}", TrustError::NeedsAdmin(own.role.clone())).into()),
+        None => return Err("The agent's own invitation is revoked. Run the command on another admin.".into()),
+    }
     if status.audit {
         return Err("The agent has 'trust_audit', so a revoked machine could still act. Remove it on all members first.".into());
     }
@@ -199,29 +305,14 @@ async fn replace_key(
     Ok(status)
 }
 
-/// What a second run recognizes a revoked invitation by. Only the name exempts its member from `-force`.
-fn handle_of<'a>(status: &Status, invitation: &'a Invitation) -> &'a str {
-    let has_name = |other: &Invitation| {
-        other.id != invitation.id && covers_name(&other.names, invitation.names.as_bytes())
-    };
-
-    // The name would select the other invitation.
-    if invitation.members.is_empty()
-        || invitation.names.ends_with('*')
-        || status.invitations.iter().any(has_name)
-    {
-        &invitation.id
-    } else {
-        &invitation.names
-    }
-}
-
 fn can_still_read(reason: &str, target: &str) -> Failure {
     let target = argument(target, "NAME");
-    format!("{reason}\nThe machine has no rights, but can still read all gossip. Remove the cause, and run `serf revoke {target}`.").into()
+    format!("{reason}\nThe machine can still read all gossip, and keeps its rights on any member that the revocation \
+        has not reached. Remove the cause, and run `serf revoke {target}`.").into()
 }
 
-/// The invitations that a machine may start with later: those of groups, and those without a live member.
+/// An agent of version 0.2 hands out no keys. These are the invitations that a machine may start with later:
+/// those of groups, and those without a live member.
 fn stale_invitations(status: &Status) -> Vec<String> {
     let is_stale =
         |it: &&Invitation| it.names.ends_with('*') || !it.members.iter().any(|member| member.is_alive());

@@ -1,36 +1,39 @@
-//! `serf trust`: creates the admin key, defines roles, lists invitations, and collects deletions.
+//! `serf trust`: manages the admin key, the roles and the signatures of values.
 
+mod backup;
 mod init;
 mod list;
+mod role;
+mod subcommands;
 
-use serfdom::proto::serf::trust::{covers_name, covers_prefix};
-use serfdom::trust::{Right, Role};
-use serfdom_client::remote::trust::{Added, Member as Listed, Status};
+use base64ct::{Base64, Encoding};
+use serfdom_client::remote::trust::{Added, Member as Listed, Publication, Request};
+use serfdom_client::remote::values;
 use serfdom_client::remote::wire::name;
 
-use super::admin::{ADMIN_KEY, Admin, BIND, JOIN, call, print_signed, require_confirmation, require_force};
+use super::admin::{
+    ADMIN_KEY, Admin, BIND, JOIN, OUT, call, print_keys, request, require_confirmation, require_force,
+    required_status, warn_of_retained,
+};
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "trust",
     synopsis: "Manages the admin key and the roles",
-    usage: "init NAME | role NAME | list | collect [options]",
-    about: "Limit what each member may do. `serf invite` adds a machine with a role, and `serf revoke` removes it.\n\
-        init NAME writes the admin key, and prints an invitation with the role admin for the machine NAME. With -new, \
-        it begins a cluster. Otherwise it takes the encryption key from a running agent. Keep a copy of the admin \
-        key: without it, no machine can be invited.\n\
-        role NAME creates a role, or replaces all its rights. With -add, the role keeps them. Each other option \
-        gives a right, and can be repeated. A PATTERN is a name, or a prefix followed by *. Quote it for the shell. \
-        The role admin has all rights.\n\
-        list prints the roles, the invitations with their members, and the members that are not verified.\n\
-        collect frees the room of old deletions, and signs the values that are unsigned.",
+    usage: "SUBCOMMAND [options] [ARGUMENT...]",
+    about: "Limit what each member may do, so that one stolen machine can't take over the cluster. Use `serf invite` to \
+        add a machine with a role, and `serf revoke` to remove it.",
+    subcommands: subcommands::SUBCOMMANDS,
     has_trailing_flags: true,
     handles_data: true,
     flags: &[
-        Flag::switch("new").help("For init: begin a new cluster with a new encryption key. It needs no agent."),
+        Flag::switch("new").help("Start a new cluster with a new gossip key. This needs no agent."),
         JOIN,
         BIND,
-        Flag::switch("add").help("For role: keep the rights that the role has."),
+        OUT,
+        Flag::switch("add").help("Keep the rights that the role already has."),
+        Flag::switch("delete").help("Delete a role that no invitation uses."),
+        Flag::switch("dry-run").help("Only list the keys."),
         Flag::list("service", "PATTERN").help("Allow announcing the services with this name."),
         Flag::list("tag", "PATTERN").help("Allow the tags that match as KEY=VALUE."),
         Flag::list("value", "PATTERN").help("Allow writing and deleting the values with this key."),
@@ -38,16 +41,16 @@ pub(crate) const COMMAND: Command = Command {
         Flag::list("query", "PATTERN").help("Allow sending the queries with this name."),
         Flag::list("maintain", "PATTERN").help("Allow draining and restarting the members with this name, and setting their weights."),
         Flag::switch("force").help(
-            "Take rights from a role in use, collect while a member is down, or replace the admin key of a cluster.",
+            "Go on despite a warning, for example to take rights from a role in use or to collect while a member is down.",
         ),
         ADMIN_KEY,
         FORMAT,
     ],
-    document: r#"{"cluster": "9d41c07be2a65f13", "audit": false, "roles": {"admin": {}, "web": {"service": ["web"]}}, "invitations": [{"id": "3f9c2a7d5e8b1c04", "names": "web-*", "role": "web", "members": [{"name": "web-1", "status": "alive"}]}], "revoked": [], "unverified": []}"#,
-    output: "The example is that of list. role and collect print the number of values that were signed anew, and their keys.",
+    document: r#"{"cluster": "9d41c07be2a65f13", "audit": false, "roles": {"admin": {}, "web": {"service": ["web"]}}, "invitations": [{"id": "3f9c2a7d5e8b1c04", "names": "web-*", "role": "web", "members": [{"name": "web-1", "status": "alive"}]}], "revoked": [], "unverified": [], "auditing": []}"#,
+    output: "The example shows the output of list.",
     failure: "The admin key is missing or wrong, the change needs -force, or the agent has rejected it.",
     examples: &[
-        ("serf trust init -new ops-1 > ops-1.json", "Begin a cluster. Start its first agent with that file."),
+        ("serf trust init -new ops-1 -out=ops-1.json", "Start a cluster. Run its first agent with that file."),
         ("serf trust role web -service=web -tag=role=web -value='status/web/*'", "Define a role for web servers."),
         ("serf trust role web -add -service=api", "Allow one more service."),
         ("serf trust list", "Show which member has which role."),
@@ -56,112 +59,103 @@ pub(crate) const COMMAND: Command = Command {
     ..Command::PLAIN
 };
 
-const RIGHTS: [Right; 6] =
-    [Right::Service, Right::Tag, Right::Value, Right::Event, Right::Query, Right::Maintain];
+/// A collection tolerates this much, since the default retention is an hour.
+const CLOCK_ERROR_MAX: Duration = Duration::from_secs(60);
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let words: Vec<String> = flags.arguments.iter().map(Text::to_string).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    check_flags(flags, words.first().copied().ok_or(Failure::Help)?)?;
+    COMMAND.check_flags(words.first().copied().ok_or(Failure::Help)?, flags)?;
 
     match words[..] {
         ["init", name] => init::run(flags, name, out).await,
-        ["role", name] => define_role(flags, name, out).await,
+        ["role", name] => role::run(flags, name, out).await,
         ["list"] => list::run(flags, out).await,
         ["collect"] => collect(flags, out).await,
-        _ => Err(Failure::Usage("Write one of: init NAME, role NAME, list, collect.".into())),
+        ["adopt", ref members @ ..] => adopt(flags, members, out).await,
+        ["export"] => backup::export(flags, out).await,
+        ["import", path] => backup::import(flags, path, out).await,
+        _ => Err(Failure::Usage(
+            "Write one of: init NAME, role NAME, list, collect, adopt, export, import FILE.".into(),
+        )),
     }
-}
-
-/// A right that is given to another verb would be lost silently.
-fn check_flags(flags: &Flags, verb: &str) -> Result {
-    let of_role = RIGHTS.iter().map(Right::to_string).chain(["add".to_owned()]).map(|flag| (flag, "role"));
-    for (flag, owner) in of_role.chain(["new", "join", "bind"].map(|flag| (flag.to_owned(), "init"))) {
-        if verb != owner && flags.given(&flag).is_some() {
-            return Err(Failure::Usage(format!("-{flag} belongs to `serf trust {owner}`.")));
-        }
-    }
-    Ok(())
-}
-
-async fn define_role(flags: &Flags, name: &str, out: &mut Output) -> Result {
-    let admin = Admin::connect(flags).await?;
-
-    let mut role = if flags.is_on("add") { current_role(&admin.status, name)? } else { Role::new(name) };
-    for right in RIGHTS {
-        for pattern in flags.list(&[&right.to_string()]) {
-            if !role.patterns().any(|(other, old)| other == right && old == pattern) {
-                role = role.with(right, pattern);
-            }
-        }
-    }
-
-    let record = admin.key.define_role(&role, admin.status.next_role_stamp).map_err(failed("Error"))?;
-    let lost = lost_rights(&admin.status, &role);
-    if !lost.is_empty() {
-        let holders = admin.status.invitations.iter().filter(|invitation| invitation.role == name);
-        let members =
-            holders.flat_map(|invitation| &invitation.members).filter(|member| member.status != "left");
-        require_force(
-            flags,
-            members,
-            &format!("replaces the whole role, because it lacks -add, and takes {} from", lost.join(" ")),
-        )?;
-    }
-
-    let added = admin.add(&record).await?;
-    out.line_unless_json(format!("==> The role '{name}' is in effect."));
-    print_signed(&added, "that its members may no longer write", out);
-    finish(&added, out)
-}
-
-fn current_role(status: &Status, name: &str) -> Result<Role> {
-    let Some(rights) = status.roles.get(name) else {
-        return Err(format!("There is no role '{}'. To create it, omit -add.", escape_control(name)).into());
-    };
-
-    let mut role = Role::new(name);
-    for right in RIGHTS {
-        for pattern in rights.get(&right.to_string()).into_iter().flatten() {
-            role = role.with(right, pattern);
-        }
-    }
-    Ok(role)
-}
-
-/// The flags of the current role that the new one does not cover.
-fn lost_rights(status: &Status, role: &Role) -> Vec<String> {
-    let mut lost = Vec::new();
-    for (right, patterns) in status.roles.get(role.name()).into_iter().flatten() {
-        for old in patterns {
-            let covers = |new: &str| match old.strip_suffix('*') {
-                Some(prefix) => covers_prefix(new, prefix.as_bytes()),
-                None => covers_name(new, old.as_bytes()),
-            };
-            if !role.patterns().any(|(other, new)| other.to_string() == *right && covers(new)) {
-                lost.push(format!("-{right}={}", escape_control(old)));
-            }
-        }
-    }
-    lost
 }
 
 async fn collect(flags: &Flags, out: &mut Output) -> Result {
     let admin = Admin::connect(flags).await?;
-    let Status { invitations, unverified, next_floor, .. } = &admin.status;
-    let members = invitations.iter().flat_map(|invitation| &invitation.members).chain(unverified);
-    let failed = members.filter(|member| member.status == "failed");
-    require_force(flags, failed, "drops the old writes that only these failed members have")?;
+    check_clock(&admin).await?;
+    let members = admin.status.members().chain(&admin.status.unverified);
+    let absent = members.filter(|member| member.status == "failed");
+    require_force(flags, absent, "may drop old writes that only these failed members have")?;
     if !admin.status.audit {
         let holders: Vec<Listed> = call(&admin.agent, name::TRUST_UNSIGNED, &()).await?;
         let harm = "may drop unsigned values. Run it on a member with 'trust_audit'. These members have some, or do not answer";
         require_force(flags, holders.iter(), harm)?;
     }
 
-    let added = admin.add(&admin.key.raise_floor(*next_floor)).await?;
+    let record = if admin.status.takes_requests {
+        let (stamp, keys): (u64, String) = request(&admin.agent, Request::PlanCollection).await?;
+        admin
+            .key
+            .collect(stamp, &Base64::decode_vec(&keys).map_err(failed("Error reading the agent's response"))?)
+    } else {
+        admin.key.raise_floor(admin.status.next_floor)
+    };
+
+    let added = admin
+        .publish(&record, Publication { is_forced: flags.is_on("force"), ..Publication::default() })
+        .await?;
     let values = counted(added.count as u64, "value");
     out.line_unless_json(format!("==> Collected the old deletions, and signed {values} anew."));
     finish(&added, out)
+}
+
+/// The agent's clock decides which deletions are old, so `-force` does not skip this.
+async fn check_clock(admin: &Admin) -> Result {
+    let clocks =
+        values::status(&admin.agent).await.map_err(failed("Error"))?.unwrap_or_default().wrong_clocks;
+    let mut peers =
+        admin.status.members().filter(|it| it.is_alive() && it.name != admin.status.node).peekable();
+
+    // Nobody outvotes the clock of a node with a single peer.
+    let differs_from_all =
+        peers.peek().is_some() && peers.all(|peer| clocks.get(&peer.name).is_some_and(is_far_off));
+    if differs_from_all || clocks.get(&admin.status.node).is_some_and(is_far_off) {
+        return Err("Nothing was collected, because the agent's clock differs from those of its peers. `serf kv status` \
+            shows by how much. Correct the clock, and try again.".into());
+    }
+    Ok(())
+}
+
+fn is_far_off(seconds: &i64) -> bool {
+    seconds.unsigned_abs() > CLOCK_ERROR_MAX.as_secs()
+}
+
+async fn adopt(flags: &Flags, members: &[&str], out: &mut Output) -> Result {
+    let agent = connect(flags).await?;
+    let own = required_status(&agent).await?.node;
+    let is_dry_run = flags.is_on("dry-run");
+
+    let mut total = Added::default();
+    for member in members.iter().copied().chain(members.is_empty().then_some(own.as_str())) {
+        let added: Added = request(&agent, Request::Adopt { member: member.into(), is_dry_run }).await?;
+        let verb = if is_dry_run { "Would adopt" } else { "Adopted" };
+        out.line_unless_json(format!(
+            "==> {verb} {} from '{}'.",
+            counted(added.count as u64, "value"),
+            escape_control(member)
+        ));
+        print_keys(&added, out);
+
+        total.count += added.count;
+        total.keys.extend(added.keys);
+        total.unconfirmed = added.unconfirmed.or(total.unconfirmed);
+    }
+
+    if !is_dry_run {
+        warn_of_retained(&agent).await;
+    }
+    finish(&total, out)
 }
 
 fn finish(added: &Added, out: &mut Output) -> Result {

@@ -22,6 +22,64 @@ pub struct Status {
     pub excluded: BTreeSet<String>,
     pub next_role_stamp: u64,
     pub next_floor: u64,
+    /// Whether the agent takes a [`Request`]. Version 0.2 does not, and lacks the fields below.
+    pub takes_requests: bool,
+    /// The name of the agent.
+    pub node: String,
+    pub possibly_stale: bool,
+    pub role_stamps: BTreeMap<String, u64>,
+    pub intents: Vec<Intent>,
+    /// Those of the agent's gossip keys.
+    pub key_fingerprints: Vec<u64>,
+    /// The live members with `trust_audit`.
+    pub auditing: Vec<String>,
+}
+
+impl Status {
+    /// The members with a valid invitation.
+    pub fn members(&self) -> impl Iterator<Item = &Member> {
+        self.invitations.iter().flat_map(|invitation| &invitation.members)
+    }
+}
+
+/// A revocation that an admin has begun.
+#[derive(Debug, Clone, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Intent {
+    pub id: String,
+    pub names: String,
+    pub exposed_keys: Vec<u64>,
+    pub stamp: u64,
+    pub is_finished: bool,
+}
+
+/// The body of [`TRUST_ADMIN`](super::wire::name::TRUST_ADMIN). Records are in base64.
+#[derive(Debug, Clone, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Request {
+    /// Returns [`Added`].
+    Publish(Publication),
+    /// Returns the stamp of the next floor, and the keys that it names in base64.
+    PlanCollection,
+    /// Returns those of these members that have not confirmed in time that they have the same records.
+    Confirm(Vec<String>),
+    /// Returns all records but the floor.
+    Export,
+    Import(Vec<String>),
+    /// Signs the values that a member retains. Returns [`Added`].
+    Adopt {
+        member: String,
+        is_dry_run: bool,
+    },
+}
+
+#[derive(Debug, Clone, Default, Deserialize, Serialize)]
+pub struct Publication {
+    pub record: String,
+    /// The stamp of the record that it replaces, or 0 if there is none. If that has changed, nothing is added.
+    pub base: Option<u64>,
+    /// Whether a collection goes on although a member may have other values.
+    pub is_forced: bool,
 }
 
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]

@@ -49,6 +49,8 @@ pub mod name {
     pub const TRUST_ADD: &str = "trust-add";
     pub const TRUST_UNSIGNED: &str = "trust-unsigned";
     pub const TRUST_DIGEST: &str = "trust-digest";
+    pub const TRUST_ADMIN: &str = "trust-admin";
+    pub const TRUST_RETAINED: &str = "trust-retained";
 
     pub const VALUES_GET: &str = "values-get";
     pub const VALUES_WRITE: &str = "values-write";

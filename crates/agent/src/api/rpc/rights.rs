@@ -139,7 +139,7 @@ fn check_agent_call(access: &Access, call: &AgentCall) -> Result<(), RegistryErr
         | AgentCall::TrustStatus
         | AgentCall::ClusterAccess
         | AgentCall::MembersWithUnsignedValues
-        | AgentCall::AddRecord(_)
+        | AgentCall::Admin(_)
         | AgentCall::Decide(_) => access.require(Need::RpcAuth)?,
     }
     Ok(())

@@ -35,6 +35,8 @@ pub(super) fn status_of(serf: &Serf) -> Status {
     status.wrong_clocks =
         node.wrong_clocks.iter().map(|(name, seconds)| (lossy(name.as_bytes()), *seconds)).collect_tree();
     status.dropped = node.dropped;
+    status.retained = node.retained;
+    status.retained_elsewhere = node.retained_elsewhere.iter().map(|name| lossy(name.as_bytes())).collect();
     status.data_dir_problems = serf.data_dir_problems();
     status
 }

@@ -170,6 +170,20 @@ pub(in crate::commands) fn problems(status: &Status) -> Vec<String> {
             seconds.unsigned_abs()
         ));
     }
+    if status.retained > 0 {
+        problems.push(format!(
+            "the agent retains {} from a writer that has lost its right, so new members do not receive them. To keep \
+             them, run `serf trust adopt NODE` on an admin. To discard one, overwrite or delete its key",
+            counted(status.retained as u64, "value")
+        ));
+    }
+    if !status.retained_elsewhere.is_empty() {
+        problems.push(format!(
+            "the agent's copy may be incomplete, because these members retain values that it cannot verify: {}. Run \
+             `serf trust adopt NODE` on an admin",
+            first_of(&status.retained_elsewhere, NAMED_MAX)
+        ));
+    }
     if status.dropped > 0 {
         problems.push(format!(
             "the agent has dropped {} that the cluster does not have. If it has a data directory, they are in \

@@ -1,15 +1,13 @@
 //! `serf trust init`: creates the admin key, and the first invitation.
 
 use std::io::ErrorKind;
-use std::path::Path;
 
-use serfdom::files::{create_private, replace};
 use serfdom::trust::{AdminKey, Role, create_credential, generate_admin_key};
 use serfdom_client::os_error;
 use serfdom_client::remote::trust::{Access, Status};
 use serfdom_client::remote::wire::name;
 
-use crate::commands::admin::{call, invitation_file};
+use crate::commands::admin::{call, hand_out, invitation_file, write_secret};
 use crate::commands::connect::connect;
 use crate::commands::keygen::new_key;
 use crate::commands::{Failure, Result, failed};
@@ -24,8 +22,8 @@ pub(super) async fn run(flags: &Flags, names: &str, out: &mut Output) -> Result 
         if is_new { Access { key: new_key()?, ..Access::default() } } else { access_of_agent(flags).await? };
 
     let path = flags.text("admin-key");
-    write_key(&path, &key)?;
-    out.line(invitation_file(flags, &credential, access));
+    hand_out(flags, invitation_file(flags, &credential, access), out, async { write_key(&path, &key) })
+        .await?;
 
     error_line(&format!(
         "==> Wrote the admin key to '{path}'. Keep a copy off this machine, and give it to no agent."
@@ -56,17 +54,11 @@ async fn access_of_agent(flags: &Flags) -> Result<Access> {
     call(&agent, name::TRUST_ACCESS, &()).await
 }
 
-/// It never replaces a file: that may be the only key of a cluster.
 fn write_key(path: &str, key: &AdminKey) -> Result {
     let mut line = key.to_text();
     line.push('\n');
 
-    // The empty file takes the name. Its replacement also syncs the directory.
-    let written = create_private(Path::new(path)).map(drop).and_then(|()| {
-        replace(Path::new(path), line.as_bytes()).inspect_err(|_| drop(std::fs::remove_file(path)))
-    });
-
-    written.map_err(|error| match error.kind() {
+    write_secret(path, &line).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => {
             format!("'{path}' exists already. `serf invite` adds a machine to its cluster; -admin-key names another file.").into()
         }

@@ -21,9 +21,15 @@ pub(super) async fn run(flags: &Flags, out: &mut Output) -> Result {
     let Status { cluster, audit, roles, invitations, revoked, unverified, .. } = &status;
     let document = json!({
         "cluster": cluster, "audit": audit, "roles": roles, "invitations": invitations, "revoked": revoked,
-        "unverified": unverified,
+        "unverified": unverified, "auditing": status.auditing,
     });
     out.report(text(&status), &document);
+    Ok(())
+}
+
+pub(super) async fn roles(flags: &Flags, out: &mut Output) -> Result {
+    let status = required_status(&connect_to_read(flags).await?).await?;
+    out.report(roles_section(&status), &json!({"roles": status.roles}));
     Ok(())
 }
 
@@ -32,18 +38,7 @@ fn text(status: &Status) -> String {
     let revoked = counted(status.revoked.len() as u64, "revoked invitation");
     let mut parts = vec![format!("The cluster {} has {revoked}. This agent {mode}.", status.cluster)];
 
-    let roles = status.roles.iter().map(|(name, rights)| {
-        let flags = rights
-            .iter()
-            .flat_map(|(right, patterns)| patterns.iter().map(move |it| format!("-{right}={it}")));
-        let rights = match Vec::from_iter(flags).join(" ") {
-            _ if name == Role::ADMIN => "all".to_owned(),
-            flags if flags.is_empty() => "none".to_owned(),
-            flags => flags,
-        };
-        vec![name.clone(), rights]
-    });
-    parts.push(section(&["ROLE", "RIGHTS"], roles));
+    parts.push(roles_section(status));
 
     let invitations = status.invitations.iter().map(|invitation| {
         let members = Vec::from_iter(invitation.members.iter().map(label));
@@ -59,7 +54,32 @@ fn text(status: &Status) -> String {
             .map(|member| vec![label(member), member.reason.clone().unwrap_or_default()]);
         parts.push(section(&["NOT VERIFIED", "REASON"], rows));
     }
+    if !status.auditing.is_empty() {
+        let names = escape_control(first_of(&status.auditing, NAMED_MAX));
+        parts.push(format!("These members have 'trust_audit', so they enforce no roles: {names}."));
+    }
+    for intent in status.intents.iter().filter(|intent| !intent.is_finished) {
+        parts.push(escape_control(format!(
+            "The revocation of '{}' is not finished. Run `serf revoke {}`.",
+            intent.names, intent.id
+        )));
+    }
     parts.join("\n\n")
+}
+
+fn roles_section(status: &Status) -> String {
+    let roles = status.roles.iter().map(|(name, rights)| {
+        let flags = rights
+            .iter()
+            .flat_map(|(right, patterns)| patterns.iter().map(move |it| format!("-{right}={it}")));
+        let rights = match Vec::from_iter(flags).join(" ") {
+            _ if name == Role::ADMIN => "all".to_owned(),
+            flags if flags.is_empty() => "none".to_owned(),
+            flags => flags,
+        };
+        vec![name.clone(), rights]
+    });
+    section(&["ROLE", "RIGHTS"], roles)
 }
 
 fn label(member: &Member) -> String {

@@ -49,6 +49,10 @@ pub struct Status {
     pub wrong_clocks: BTreeMap<String, i64>,
     /// The number of live values that the agent has dropped since its start.
     pub dropped: u64,
+    /// The values and deletions that the agent accepted before their writer lost its right, and that no admin has signed.
+    pub retained: usize,
+    /// The members that retain other values than the agent. While there are some, its copy may be incomplete.
+    pub retained_elsewhere: Vec<String>,
     /// The troubles of the data directory, each with its path and remedy.
     pub data_dir_problems: Vec<String>,
 }
@@ -57,8 +61,9 @@ pub struct Status {
 pub fn describe_wait(awaited: &[String]) -> String {
     let subject = if awaited.is_empty() { "a peer".to_owned() } else { printable(&awaited.join(", ")) };
     format!(
-        "it waits for {subject}. Try again later, or run `serf force-leave NAME` for each member that is gone for \
-         good. `serf kv accept` ends the wait, and takes this agent's values for those of the cluster"
+        "it is waiting for {subject}. Try again later, or run `serf force-leave NAME` for each member that \
+         is gone for good. To stop waiting and treat this agent's values as the cluster's, run `serf kv \
+         accept`"
     )
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serfdom_client::remote::keys::Options;
 use serfdom_client::remote::services::{Selection, ServiceSettings};
+use serfdom_client::remote::trust::{self, Publication};
 use serfdom_client::remote::values::Change;
 use serfdom_client::remote::wire::{
     CopiesRequest, Drain, JobRequest, KeyRequest, MaintenanceCall, MemberCall, MemberDrain, MemberWeight,
@@ -78,8 +79,7 @@ pub(in crate::api::rpc) enum AgentCall {
     TrustStatus,
     ClusterAccess,
     MembersWithUnsignedValues,
-    /// A record of the admin key, in base64.
-    AddRecord(String),
+    Admin(trust::Request),
 }
 
 /// A call that follows the handlers of a query, or the return of members to service.
@@ -134,7 +134,12 @@ impl Call {
             name::TRUST_STATUS => Self::Agent(AgentCall::TrustStatus),
             name::TRUST_ACCESS => Self::Agent(AgentCall::ClusterAccess),
             name::TRUST_UNSIGNED => Self::Agent(AgentCall::MembersWithUnsignedValues),
-            name::TRUST_ADD => Self::Agent(AgentCall::AddRecord(decode(body)?)),
+            name::TRUST_ADD => {
+                // A client of version 0.2 has no way to pass -force on.
+                let publication = Publication { record: decode(body)?, base: None, is_forced: true };
+                Self::Agent(AgentCall::Admin(trust::Request::Publish(publication)))
+            }
+            name::TRUST_ADMIN => Self::Agent(AgentCall::Admin(decode(body)?)),
 
             name::VALUES_GET => Self::Agent(AgentCall::GetValue(decode(body)?)),
             name::VALUES_WRITE => Self::Agent(AgentCall::WriteValues(decode(body)?)),

@@ -11,6 +11,8 @@ pub(super) mod reader;
 mod services;
 mod values;
 
+use serfdom_client::remote::trust::Request;
+
 use self::call::AgentCall;
 use self::error::Outcome;
 use crate::api::call::encode;
@@ -87,6 +89,17 @@ pub(super) async fn execute(core: &Core, caller: Caller, call: AgentCall) -> Out
         AgentCall::TrustStatus => Ok(encode(&core.trust_status().await)),
         AgentCall::ClusterAccess => Ok(encode(&core.cluster_access())),
         AgentCall::MembersWithUnsignedValues => Ok(encode(&core.members_with_unsigned_values().await)),
-        AgentCall::AddRecord(record) => Ok(encode(&core.add_record(&record).await?)),
+        AgentCall::Admin(request) => execute_for_admin(core, request).await,
     }
+}
+
+async fn execute_for_admin(core: &Core, request: Request) -> Outcome {
+    Ok(match request {
+        Request::Publish(publication) => encode(&core.add_record(&publication).await?),
+        Request::PlanCollection => encode(&core.plan_collection()),
+        Request::Confirm(members) => encode(&core.await_records(members).await),
+        Request::Export => encode(&core.export_records().await?),
+        Request::Import(records) => encode(&core.import_records(&records).await?),
+        Request::Adopt { member, is_dry_run } => encode(&core.adopt(member, is_dry_run).await?),
+    })
 }
