@@ -1,6 +1,7 @@
 //! Invitations and roles in whole clusters. Node 0 has the role `admin`, and the others have `web`.
 
 mod calls;
+mod clocks;
 mod costs;
 #[allow(dead_code, reason = "the random scenario uses more of it")]
 #[path = "../../../src/runner/theft/forgery.rs"]
@@ -10,9 +11,11 @@ mod members;
 mod order;
 mod records;
 mod relays;
+mod restoration;
 mod roles;
 mod rollout;
 mod starts;
+mod tags;
 mod theft;
 
 use std::iter;
