@@ -3,18 +3,17 @@
 use serfdom_client::Text;
 
 use crate::flags::{Flag, FlagError, Flags, Syntax};
-use crate::output::{Output, error_line};
+use crate::output::{Output, error_line, listed};
 
 pub(crate) const ADDRESS_VARIABLE: &str = "SERF_RPC_ADDR";
 pub(crate) const TOKEN_VARIABLE: &str = "SERF_RPC_AUTH";
 
 /// The flags of all commands that connect to an agent.
 pub(crate) const CONNECTION_FLAGS: [Flag; 4] = [
-    Flag::text("rpc-addr", "ADDRESS")
-        .or("127.0.0.1:7373")
-        .env(ADDRESS_VARIABLE)
-        .help("Connect to the agent at this address: HOST:PORT or unix:PATH. If no agent listens at the default, the \
-            command tries the agent that has started it, or else unix:/run/serf/rpc.sock."),
+    Flag::text("rpc-addr", "ADDRESS").or("127.0.0.1:7373").env(ADDRESS_VARIABLE).help(
+        "The agent's address, as HOST:PORT or unix:PATH. If nothing listens at the default, serf tries the \
+         agent that started it, if any, or unix:/run/serf/rpc.sock.",
+    ),
     Flag::switch("errors-stderr").env("SERF_ERRORS_STDERR").help("Print errors to standard error."),
     Flag::text("rpc-auth", "TOKEN").env(TOKEN_VARIABLE).help("Authenticate to the agent with this token."),
     Flag::text("rpc-auth-file", "PATH")
@@ -32,7 +31,9 @@ pub(crate) struct Command {
     pub(crate) usage: &'static str,
     /// Description, one line per paragraph.
     pub(crate) about: &'static str,
-    /// Flags of this command only.
+    /// The subcommands, in the order of the help.
+    pub(crate) subcommands: &'static [Subcommand],
+    /// Flags of this command only, including those of its subcommands.
     pub(crate) flags: &'static [Flag],
     /// The headings of a long list of flags in the help, each with the name of its first flag.
     pub(crate) flag_groups: &'static [(&'static str, &'static str)],
@@ -67,6 +68,7 @@ impl Command {
         synopsis: "",
         usage: "[options]",
         about: "",
+        subcommands: &[],
         flags: &[],
         flag_groups: &[],
         connects: true,
@@ -76,7 +78,7 @@ impl Command {
         prefix: "",
         document: "",
         output: "",
-        failure: "The agent was not reached, or rejected the request.",
+        failure: "The agent could not be reached, or rejected the request.",
         other_codes: &[],
         examples: &[],
         run: |_, _| Err(Failure::Help),
@@ -89,6 +91,41 @@ impl Command {
 
     pub(crate) fn flag(&self, name: &str) -> Option<Flag> {
         self.flags().find(|flag| flag.name == name)
+    }
+
+    /// The usage line, such as `serf join [options] ADDRESS...`.
+    pub(crate) fn usage_line(&self) -> String {
+        format!("serf {} {}", self.name, self.usage).trim_end().to_owned()
+    }
+
+    pub(crate) fn subcommand(&self, name: &str) -> Option<&'static Subcommand> {
+        self.subcommands.iter().find(|subcommand| subcommand.name == name)
+    }
+
+    /// The subcommand that the words after the command's name select, even if their flags are invalid.
+    pub(crate) fn subcommand_in(&self, words: &[Text]) -> Option<&'static Subcommand> {
+        self.subcommand(&self.syntax().first_argument(words)?.to_string())
+    }
+
+    /// The names of the subcommands that a flag is limited to. Empty if all of them take the flag.
+    pub(crate) fn owners(&self, flag: Flag) -> Vec<&'static str> {
+        self.subcommands.iter().filter(|it| it.flags.contains(&flag.name)).map(|it| it.name).collect()
+    }
+
+    /// Whether a subcommand takes one of this command's flags.
+    pub(crate) fn allows(&self, subcommand: &Subcommand, flag: Flag) -> bool {
+        subcommand.flags.contains(&flag.name) || self.owners(flag).is_empty()
+    }
+
+    /// Rejects the flags of other subcommands, which would silently have no effect. An unknown name is left for
+    /// the caller to report.
+    pub(crate) fn check_flags(&self, name: &str, flags: &Flags) -> Result {
+        let Some(subcommand) = self.subcommand(name) else { return Ok(()) };
+        let is_misplaced = |flag: &Flag| flags.given(flag.name).is_some() && !self.allows(subcommand, *flag);
+        let Some(flag) = self.flags().find(is_misplaced) else { return Ok(()) };
+
+        let owners = listed(&self.owners(flag));
+        Err(Failure::Usage(format!("-{} is only for {owners}, not for {name}.", flag.name)))
     }
 
     /// All exit codes, each with its meaning.
@@ -123,6 +160,46 @@ impl Command {
             Some(other) if self.name == "query" => Err(format!("Invalid format: {other}").into()),
             Some(other) => Err(format!("Encoding error: Invalid output format \"{other}\"").into()),
         }
+    }
+}
+
+/// A subcommand, such as `put` in `serf kv put`. Its command parses the flags and runs it.
+#[derive(Debug)]
+pub(crate) struct Subcommand {
+    pub(crate) name: &'static str,
+    /// Summary in a few words.
+    pub(crate) synopsis: &'static str,
+    /// The ways to write the arguments, one for each usage line.
+    pub(crate) forms: &'static [&'static str],
+    /// Description, one line per paragraph.
+    pub(crate) about: &'static str,
+    /// Names from the command's flags. A flag that no subcommand names applies to all of them.
+    pub(crate) flags: &'static [&'static str],
+    /// Notes on the output, one line per paragraph.
+    pub(crate) output: &'static str,
+    /// When the exit code is 1.
+    pub(crate) failure: &'static str,
+    /// Example command lines, each with its description.
+    pub(crate) examples: &'static [(&'static str, &'static str)],
+}
+
+impl Subcommand {
+    /// Defaults for the fields of a subcommand.
+    pub(crate) const PLAIN: Self = Self {
+        name: "",
+        synopsis: "",
+        forms: &[""],
+        about: "",
+        flags: &[],
+        output: "",
+        failure: Command::PLAIN.failure,
+        examples: &[],
+    };
+
+    /// The usage lines, such as `serf kv get [options] KEY`.
+    pub(crate) fn usages(&self, command: &Command) -> Vec<String> {
+        let line = |form| format!("serf {} {} [options] {form}", command.name, self.name);
+        self.forms.iter().map(|form| line(form).trim_end().to_owned()).collect()
     }
 }
 

@@ -144,6 +144,18 @@ impl Syntax {
     fn flag(&self, name: &str) -> Option<Flag> {
         self.flags.iter().copied().find(|flag| flag.name == name)
     }
+
+    /// The first word that is neither a flag nor a flag's value. Unknown flags count as switches.
+    pub(crate) fn first_argument<'a>(&self, words: &'a [Text]) -> Option<&'a Text> {
+        let mut words = words.iter();
+        loop {
+            let word = words.next()?;
+            let Some((name, value)) = split(word) else { return Some(word) };
+            if value.is_none() && self.flag(&name).is_some_and(|flag| flag.kind != Kind::Switch) {
+                words.next();
+            }
+        }
+    }
 }
 
 /// The parsed flags of a command, and its other arguments.

@@ -1,24 +1,44 @@
 //! Help and usage texts, generated from the command tables.
 
-use crate::command::Command;
+use serfdom_client::Text;
+
+use crate::command::{Command, Subcommand};
 use crate::flags::{Flag, Kind};
+use crate::output::listed;
 
 /// Maximum line width, in characters.
 const WIDTH: usize = 80;
 /// Column where the descriptions of flags begin.
 const EXPLANATION_COLUMN: usize = 28;
 
+/// The help of the subcommand that the words select, or else of the whole command.
+pub(crate) fn for_words(parent: &Command, words: &[Text]) -> String {
+    parent.subcommand_in(words).map_or_else(|| command(parent), |selected| subcommand(parent, selected))
+}
+
 /// The full help text of a command, without a line break at the end.
 pub(crate) fn command(command: &Command) -> String {
-    let paragraphs = |text: &str| text.lines().map(|it| format!("\n{}", wrapped(it, 2))).collect();
-    let example = |(line, meaning): &(&str, &str)| format!("\n  $ {line}\n{}", wrapped(meaning, 6));
     let text = sections([
-        ("Usage: ", format!("serf {} {}\n", command.name, command.usage)),
+        ("Usage: ", command.usage_line() + "\n"),
         ("", paragraphs(command.about)),
+        ("\nSubcommands:\n\n", subcommands(command)),
         ("\nOptions:\n\n", options(command)),
         ("\nOutput:\n", paragraphs(command.output)),
-        ("\nExit codes:\n\n", command.exit_codes().into_iter().map(exit_code).collect()),
-        ("\nExamples:\n", command.examples.iter().map(example).collect()),
+        ("\nExit codes:\n\n", exit_codes(command)),
+        ("\nExamples:\n", examples(command.examples)),
+    ]);
+    text.trim_end().to_owned()
+}
+
+fn subcommand(command: &Command, subcommand: &Subcommand) -> String {
+    let flags = command.flags().filter(|&flag| command.allows(subcommand, flag));
+    let text = sections([
+        ("Usage: ", subcommand.usages(command).join("\n       ") + "\n"),
+        ("", paragraphs(subcommand.about)),
+        ("\nOptions:\n\n", flags.map(|flag| option(flag, &explanation(flag))).collect()),
+        ("\nOutput:\n", paragraphs(subcommand.output)),
+        ("\nExit codes:\n\n", exit_codes(&Command { failure: subcommand.failure, ..*command })),
+        ("\nExamples:\n", examples(subcommand.examples)),
     ]);
     text.trim_end().to_owned()
 }
@@ -32,9 +52,30 @@ pub(crate) fn sections<const N: usize>(sections: [(&str, String); N]) -> String 
         .collect()
 }
 
-fn exit_code((code, meaning): (u8, &str)) -> String {
-    let start = format!("  {code}  ");
-    format!("{start}{}", wrapped(meaning, start.len()).trim_start())
+fn paragraphs(text: &str) -> String {
+    text.lines().map(|line| format!("\n{}", wrapped(line, 2))).collect()
+}
+
+fn subcommands(command: &Command) -> String {
+    if command.subcommands.is_empty() {
+        return String::new();
+    }
+
+    let rows: String =
+        command.subcommands.iter().map(|it| format!("  {:12}{}\n", it.name, it.synopsis)).collect();
+    format!("{rows}\n  Run `serf {} SUBCOMMAND -h` for details and examples.\n", command.name)
+}
+
+fn exit_codes(command: &Command) -> String {
+    let entry = |(code, meaning): (u8, &str)| {
+        let start = format!("  {code}  ");
+        format!("{start}{}", wrapped(meaning, start.len()).trim_start())
+    };
+    command.exit_codes().into_iter().map(entry).collect()
+}
+
+fn examples(examples: &[(&str, &str)]) -> String {
+    examples.iter().map(|(line, meaning)| format!("\n  $ {line}\n{}", wrapped(meaning, 6))).collect()
 }
 
 fn options(command: &Command) -> String {
@@ -44,22 +85,30 @@ fn options(command: &Command) -> String {
             let gap = if text.is_empty() { "" } else { "\n" };
             text += &format!("{gap} {heading}:\n");
         }
-        text += &option(flag);
+        text += &option(flag, &scoped_explanation(command, flag));
     }
     text
 }
 
 /// An entry of the list of options: the flag's form and its description.
-fn option(flag: Flag) -> String {
-    let (form, text) = (format!("  {}", flag.form()), wrapped(&explanation(flag), EXPLANATION_COLUMN));
+fn option(flag: Flag, description: &str) -> String {
+    let (form, text) = (format!("  {}", flag.form()), wrapped(description, EXPLANATION_COLUMN));
     match form.len() + 1 < EXPLANATION_COLUMN {
         true => format!("{form:EXPLANATION_COLUMN$}{}", text.trim_start()),
         false => format!("{form}\n{text}"),
     }
 }
 
+/// The description of a flag in the list of all flags. It begins with the subcommands that the flag is limited to.
+pub(crate) fn scoped_explanation(command: &Command, flag: Flag) -> String {
+    match &command.owners(flag)[..] {
+        [] => explanation(flag),
+        owners => format!("For {}: {}", listed(owners), explanation(flag)),
+    }
+}
+
 /// The description of a flag, with its default and environment variable.
-pub(crate) fn explanation(flag: Flag) -> String {
+fn explanation(flag: Flag) -> String {
     // These defaults mean "not set". The form of a switch already shows its default.
     let has_default = flag.kind != Kind::Switch && !["", "0", "-1", "0s"].contains(&flag.default);
     let default = if has_default { format!(" Default: {}.", flag.default) } else { String::new() };
@@ -123,6 +172,24 @@ mod tests {
                 .map(|flag| format!("-{}={}", flag.name, flag.default).into())
                 .collect::<Vec<_>>();
             assert!(command.parse(&defaults).is_ok(), "defaults of {}", command.name);
+        }
+    }
+
+    #[test]
+    fn subcommands_name_existing_flags_and_have_valid_examples() {
+        for command in COMMANDS {
+            for subcommand in command.subcommands {
+                let name = subcommand.name;
+                assert!(subcommand.flags.iter().all(|flag| command.flag(flag).is_some()), "flags of {name}");
+                assert!(!subcommand.examples.is_empty(), "examples of {name}");
+
+                for (line, _) in subcommand.examples {
+                    let (_, rest) = line.split_once(&format!("serf {}", command.name)).expect(line);
+                    let words: Vec<_> =
+                        rest.split_whitespace().take_while(|it| *it != "|").map(Text::from).collect();
+                    assert_eq!(command.check_flags(name, &command.parse(&words).expect(line)), Ok(()));
+                }
+            }
         }
     }
 

@@ -56,7 +56,11 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
         }
         Err(error) => {
             let error = flag_error_text(command, error);
-            let help = if error.is_empty() { help::command(command) } else { help_after_error(command, out) };
+            let help = if error.is_empty() {
+                help::for_words(command, arguments)
+            } else {
+                help_after_error(command, arguments, out)
+            };
             if !error.is_empty() {
                 error_line(&error);
             }
@@ -82,9 +86,9 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
         Ok(()) => return 0,
         Err(Failure::Exit(code)) => return code,
         Err(Failure::Message(message)) => message,
-        Err(Failure::Usage(message)) => format!("{message}\n\n{}", help_after_error(command, out)),
+        Err(Failure::Usage(message)) => format!("{message}\n\n{}", help_after_error(command, arguments, out)),
         Err(Failure::Help) if out.is_terminal && !flags.arguments.is_empty() => {
-            help_after_error(command, out)
+            help_after_error(command, arguments, out)
         }
         Err(Failure::Help) => help::command(command),
     };
@@ -113,11 +117,12 @@ fn flag_error_text(command: &Command, FlagError { message, unknown }: FlagError)
 }
 
 /// The whole help would push the error off the screen, or out of the end of a log. Scripts look for its first line.
-fn help_after_error(command: &Command, out: &Output) -> String {
-    let hint = format!("Run `serf help {}` for all flags and examples.", command.name);
+fn help_after_error(command: &Command, arguments: &[Text], out: &Output) -> String {
+    let subcommand = command.subcommand_in(arguments).map(|it| format!(" {}", it.name)).unwrap_or_default();
+    let hint = format!("Run `serf help {}{subcommand}` for all flags and examples.", command.name);
     match out.is_terminal || command.handles_data {
         true => hint,
-        false => format!("Usage: serf {} {}\n{hint}", command.name, command.usage),
+        false => format!("Usage: {}\n{hint}", command.usage_line()),
     }
 }
 
@@ -129,8 +134,8 @@ mod tests {
     #[test]
     fn error_is_followed_by_at_most_two_lines_of_help() {
         let (command, pipe) = (named("agent").expect("a command"), Output::default());
-        assert_eq!(help_after_error(command, &pipe).lines().count(), 2);
-        let help = help_after_error(command, &Output { is_terminal: true, ..pipe });
+        assert_eq!(help_after_error(command, &[], &pipe).lines().count(), 2);
+        let help = help_after_error(command, &[], &Output { is_terminal: true, ..pipe });
         assert_eq!(help, "Run `serf help agent` for all flags and examples.");
     }
 }

@@ -107,6 +107,44 @@ pub(crate) fn note(text: &str) {
     }
 }
 
+/// Warns on standard error if standard output is a world-readable file. Call it after you print a secret. `remedy`
+/// is a whole sentence.
+pub(crate) fn warn_if_stdout_is_readable(remedy: &str) {
+    if stdout_needs_warning().unwrap_or(false) {
+        error_line(&format!("Warning: this secret was written to a world-readable file. {remedy}"));
+    }
+}
+
+#[cfg(unix)]
+fn stdout_needs_warning() -> io::Result<bool> {
+    use std::os::fd::{AsFd, BorrowedFd};
+    use std::os::unix::fs::MetadataExt;
+
+    const OTHERS_READ: u32 = 0o004;
+
+    let metadata = |stream: BorrowedFd<'_>| std::fs::File::from(stream.try_clone_to_owned()?).metadata();
+    let stdout = metadata(io::stdout().as_fd())?;
+    let stderr = metadata(io::stderr().as_fd())?;
+
+    // After `> FILE 2>&1`, the warning would end up in the file and corrupt the secret.
+    let is_same_file = (stdout.dev(), stdout.ino()) == (stderr.dev(), stderr.ino());
+    Ok(stdout.is_file() && stdout.mode() & OTHERS_READ != 0 && !is_same_file)
+}
+
+/// Other systems have no file modes.
+#[cfg(not(unix))]
+fn stdout_needs_warning() -> io::Result<bool> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Joins names for a sentence, as in `put, delete and import`.
+pub(crate) fn listed(names: &[&str]) -> String {
+    match names {
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        _ => names.concat(),
+    }
+}
+
 /// Escapes control and other invisible characters, so that a terminal can show text from other nodes.
 pub(crate) fn escape_control(text: impl AsRef<[u8]>) -> String {
     printable(&String::from_utf8_lossy(text.as_ref()))

@@ -44,12 +44,12 @@ pub(crate) fn classify(arguments: &[Text], terminals: Terminals) -> Request<'_> 
     let topic = rest.first().filter(|_| *name == "help");
     let word = topic.unwrap_or(name).to_string();
     match named(&word) {
-        Ok(command) if topic.is_some() => Request::Print(help::command(command)),
+        Ok(command) if topic.is_some() => Request::Print(help::for_words(command, &rest[1..])),
         // `serf kv put KEY -h` must not look like a successful write.
         Ok(command) if wants_help && command.handles_data && help_follows_key(rest) => {
-            Request::Explain(format!("{}\n\n{DASH_HINT}", help::command(command)), 1)
+            Request::Explain(format!("{}\n\n{DASH_HINT}", help::for_words(command, rest)), 1)
         }
-        Ok(command) if wants_help => requested_help(help::command(command), terminals),
+        Ok(command) if wants_help => requested_help(help::for_words(command, rest), terminals),
         Ok(command) if own.is_empty() => Request::Run(command, rest),
         Ok(command) if terminals.stderr => {
             let flags: Vec<_> = own.iter().map(escape_control).collect();
@@ -60,7 +60,7 @@ pub(crate) fn classify(arguments: &[Text], terminals: Terminals) -> Request<'_> 
         }
         Ok(command) => {
             let remedy = "If they are meant for it,\nput them after its name";
-            let help = help::command(command);
+            let help = help::for_words(command, rest);
             Request::Explain(format!("Invalid flags before the subcommand. {remedy}.\n\n{help}"), 1)
         }
         Err(_) if *name == "help" && topic.is_none() => {

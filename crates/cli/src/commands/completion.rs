@@ -5,14 +5,14 @@ use crate::flags::Kind;
 
 pub(crate) const COMMAND: Command = Command {
     name: "completion",
-    synopsis: "Print a script for shell completion",
+    synopsis: "Print a shell completion script",
     usage: "[options] SHELL",
-    about: "Print a completion script for bash, zsh or fish. It completes commands, flags, known values and member \
-        names. The script runs `serf completion -words`, which reads the member names from the agent at \
-        `SERF_RPC_ADDR`.",
-    flags: &[Flag::switch("words").help("Print the completions of the arguments. The scripts use this flag.")],
+    about: "Print a script that lets bash, zsh or fish complete commands, flags, their values and member \
+        names. The member names come from the agent at `SERF_RPC_ADDR`.",
+    flags: &[Flag::switch("words")
+        .help("Print the completions for a partial command line. The scripts use this internally.")],
     connects: false,
-    failure: "The shell is not supported, or -words expects the name of a file.",
+    failure: "The shell is not supported. With -words, the shell should complete a file name.",
     examples: &[
         (
             "source <(serf completion bash)",
@@ -112,6 +112,11 @@ fn candidates(line: &[String], members: impl FnOnce() -> Vec<String>) -> Option<
     let Some(command) = before.first() else {
         return Some(matching(current, "", commands().chain([("help".into(), "Prints help")])));
     };
+    if let [help, topic] = before
+        && help == "help"
+    {
+        return Some(matching(current, "", named(topic).into_iter().flat_map(subcommands)));
+    }
     let Ok(command) = named(command) else {
         return Some(matching(current, "", commands().filter(|_| command == "help")));
     };
@@ -125,16 +130,19 @@ fn candidates(line: &[String], members: impl FnOnce() -> Vec<String>) -> Option<
     };
     let name = flag.strip_prefix("--").or_else(|| flag.strip_prefix('-'));
     let flag = name.and_then(|name| command.flag(name)).filter(|flag| flag.kind != Kind::Switch);
+    let subcommand = selected_subcommand(command, &before[1..]);
     if flag.is_none() && current.starts_with('-') {
         let dashes = if current.starts_with("--") { "--" } else { "-" };
-        let flags = command.flags().map(|flag| (format!("{dashes}{}", flag.name), brief(flag)));
+        let flags = command.flags().filter(|&flag| subcommand.is_none_or(|it| command.allows(it, flag)));
+        let flags = flags.map(|flag| (format!("{dashes}{}", flag.name), brief(flag)));
         return Some(matching(current, "", flags));
     }
-    if flag.is_none() && command.name == kv::COMMAND.name {
-        return Some(matching(current, "", kv::completions(&before[1..])?));
-    }
-    if flag.is_none() && command.name == services::COMMAND.name {
-        return Some(matching(current, "", services::completions(&before[1..])?));
+    if flag.is_none() && !command.subcommands.is_empty() {
+        return match subcommand {
+            None => Some(matching(current, "", subcommands(command))),
+            Some(subcommand) if subcommand.forms.iter().any(|form| form.starts_with("FILE")) => None,
+            Some(_) => Some(Vec::new()),
+        };
     }
     let mut arguments = command.usage.split(|c: char| !c.is_ascii_uppercase());
     let argument = arguments.find(|word| !word.is_empty()).unwrap_or(command.name);
@@ -144,6 +152,15 @@ fn candidates(line: &[String], members: impl FnOnce() -> Vec<String>) -> Option<
 
 fn commands() -> impl Iterator<Item = Candidate> {
     COMMANDS.iter().map(|command| (command.name.to_owned(), command.synopsis))
+}
+
+fn subcommands(command: &Command) -> impl Iterator<Item = Candidate> {
+    command.subcommands.iter().map(|subcommand| (subcommand.name.to_owned(), subcommand.synopsis))
+}
+
+/// Any of the words may be the subcommand, because bash splits the values of flags at `=` and `:`.
+fn selected_subcommand(command: &Command, words: &[String]) -> Option<&'static Subcommand> {
+    words.iter().find_map(|word| command.subcommand(word))
 }
 
 /// The words that begin with `start`, each with `prefix` before it.
@@ -217,6 +234,9 @@ mod tests {
             (&["kv", "-format=json", "ex"], Some(&["export"])),
             (&["kv", "get", "ex"], Some(&[])),
             (&["kv", "import", ""], None),
+            (&["kv", "-f"], Some(&["-file", "-flags", "-format"])),
+            (&["kv", "get", "-f"], Some(&["-format"])),
+            (&["help", "kv", "p"], Some(&["put"])),
             (&["services", "de"], Some(&["deregister"])),
             (&["services", "register", ""], None),
             (&["force-leave", "o"], Some(&["one"])),

@@ -3,24 +3,36 @@
 use base64ct::{Base64, Encoding};
 
 use super::*;
+use crate::output::warn_if_stdout_is_readable;
 
 pub(crate) const COMMAND: Command = Command {
     name: "keygen",
     synopsis: "Generates a new encryption key",
-    about: "Print a new random encryption key: 32 bytes in base64. All agents of a cluster need the same key. This \
-        command needs no running agent.",
+    about: "Print a new random encryption key, as 32 bytes in base64. Give the same key to every agent in \
+        the cluster. You do not need a running agent.\n\
+        To save the key in a file, set `umask 077` first. You get a warning if the file is world-readable.",
     connects: false,
     ignores_arguments: true,
     flags: &[FORMAT],
     document: r#"{"key": "pQGwGlFAbqpQrsPNnTbVz5FNR0cjxOIBH3V9VFOySEg="}"#,
-    failure: "The system provides no random data.",
+    failure: "The system could not provide random data.",
     examples: &[
         ("serf agent -encrypt=$(serf keygen)", "Start the first agent of an encrypted cluster."),
         ("serf keys -install=$(serf keygen)", "Install a new key in a running cluster."),
     ],
-    run: |_, out| new_key().map(|key| out.report(&key, &json!({"key": key}))),
+    run,
     ..Command::PLAIN
 };
+
+/// What to do about a secret in a world-readable file.
+pub(super) const MAKE_PRIVATE: &str = "Run `chmod o=` on the file, and set `umask 077` first next time.";
+
+fn run(_: &Flags, out: &mut Output) -> Result {
+    let key = new_key()?;
+    out.report(&key, &json!({"key": key}));
+    warn_if_stdout_is_readable(MAKE_PRIVATE);
+    Ok(())
+}
 
 pub(super) fn new_key() -> Result<String> {
     // 32 bytes select AES-256.

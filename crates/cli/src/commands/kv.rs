@@ -5,6 +5,7 @@ mod history;
 mod import;
 mod read;
 pub(super) mod status;
+mod subcommands;
 mod transfer;
 mod write;
 
@@ -12,51 +13,37 @@ use serfdom_client::remote::CallError;
 use serfdom_client::remote::values::check_key;
 use serfdom_client::{Client, Error};
 
-use super::{Command, FORMAT, Failure, Result, block_on, connect, connect_to_read, nearest, quote};
+use self::subcommands::SUBCOMMANDS;
+use super::{
+    Command, FORMAT, Failure, Result, Subcommand, block_on, connect, connect_to_read, nearest, quote,
+};
 use crate::flags::{Flag, Flags};
 use crate::output::{Output, escape_control};
 
 pub(crate) const COMMAND: Command = Command {
     name: "kv",
-    synopsis: "Read, write and watch values that all members share",
-    usage: "VERB [options] [ARGS]",
-    about: "Read and write values that every member has, also one that joins later. The last write wins. There are no \
-        locks, and every member can read and write.\n\
-        `put KEY VALUE` sets a value of at most 64 KiB. `put KEY -` reads it from standard input, and \
-        `put KEY -file=PATH` from a file. All bytes are kept, also the line break of `echo`. Write `--` before a key or \
-        a value that may begin with a dash.\n\
-        `get KEY` prints a value. `delete KEY` deletes it.\n\
-        `list [PREFIX]` prints the keys that begin with PREFIX, with their values. `watch [PREFIX]` prints them and \
-        then their changes, until interrupted.\n\
-        `export [PREFIX]` prints the values as JSON. `import FILE [PREFIX]` writes the values of such a file, or of \
-        standard input if FILE is `-`. It checks the whole file first, and deletes keys only with -replace. It also \
-        reads the file of `consul kv export`.\n\
-        `history KEY` lists the versions that this agent has seen; 0 is the current one. `revert KEY` goes back to the \
-        latest one that differs from it. `revert -prefix PREFIX` brings back the keys of the latest deletion there.\n\
-        `status` shows the state of the agent's values, and each trouble with its way out.\n\
-        `accept` ends the wait for silent members and seeds. The agent's values then count as those of the cluster, \
-        even if they are outdated.\n\
-        `merge` and `discard` are for two clusters that have met. `merge` mixes their values for good. `discard` \
-        replaces those of the agent's cluster by the others, and each of its nodes keeps the former ones in a file in \
-        its data directory.\n\
-        `forget` forgets old deletions now, also without a majority. A part of the cluster that is cut off may then \
-        lose writes: when it returns, its nodes move them to a file in their data directories.",
+    synopsis: "Read, write and watch the key-value store",
+    usage: "SUBCOMMAND [options] [ARGUMENT...]",
+    about: "Use the key-value store for small settings that every machine needs, such as feature flags. \
+        Every agent keeps a copy of these shared values, and catches up after it has been offline.\n\
+        The store is eventually consistent: there are no locks, and the last write wins. Roles can limit \
+        who may write, but every member can read everything, so do not store secrets in it.",
+    subcommands: SUBCOMMANDS,
     flags: &[
-        Flag::text("file", "PATH").help("For put: read the value from this file."),
-        Flag::text("flags", "N").help("For put: store this number with the value."),
+        Flag::text("file", "PATH").help("Read the value from this file."),
+        Flag::text("flags", "N").help("Store this number alongside the value."),
         Flag::integer("copies").or("1").help(
-            "For put, delete, import and revert: wait until this many members have the write, the agent included. The \
-            limit is 5 seconds for one key, and a minute for many.",
+            "Wait until this many members have the change, counting this one. Gives up after 5 seconds for \
+             one key, or a minute for many.",
         ),
-        Flag::switch("prefix")
-            .help("For delete and revert: select all keys that begin with KEY, which must not be empty."),
-        Flag::switch("all").help("For delete and revert: select all keys of the cluster."),
-        Flag::switch("dry-run").help("For delete, import and revert: print what would change, and change nothing."),
-        Flag::switch("replace").help("For import: also delete the keys that the file does not have."),
-        Flag::text("data-dir", "PATH").help("For export: read this data directory instead of asking an agent."),
-        Flag::integer("to").help("For revert: go back to the version with this number in `history`."),
+        Flag::switch("prefix").help("Act on all keys that begin with PREFIX, which must not be empty."),
+        Flag::switch("all").help("Act on every key in the cluster."),
+        Flag::switch("dry-run").help("Show what would change, without changing anything."),
+        Flag::switch("replace").help("Also delete the keys that are not in the file."),
+        Flag::text("data-dir", "PATH").help("Read this data directory instead of asking an agent."),
+        Flag::integer("to").help("Go back to this version, as numbered by `serf kv history`."),
         Flag::duration("since")
-            .help("For revert with -prefix or -all: undo all deletions within this time, not only the latest one."),
+            .help("With -prefix or -all, undo every deletion this far back instead of just the latest."),
         FORMAT,
     ],
     has_trailing_flags: true,
@@ -65,116 +52,16 @@ pub(crate) const COMMAND: Command = Command {
   {"key": "flags/dark-mode", "value": "on"},
   {"key": "logo", "value_base64": "iVBORw==", "flags": 7}
 ]}"#,
-    output: "In a pipe or a file, `get` writes exactly the bytes of the value. `list` prints a line for each key: the \
-        key, a tab and the value. `watch` begins each line with `put` or `delete` and a tab. Both escape backslashes, \
-        control characters and invalid UTF-8. Errors always go to standard error.\n\
-        In JSON, `list` and `export` print all values in `values`. `get` prints one of them, and `watch` one on each \
-        line. Text is in `value`, and other bytes are in `value_base64`. A deleted key has `\"deleted\": true`. \
-        `get` and `list` add `writer` and `time`, which they also show on a terminal.",
-    failure: "The key of `get` does not exist, a write exceeds a limit or has too few copies, or the agent has not caught \
-        up with its cluster or was not reached. The directory of `export -data-dir` is damaged or incomplete. An interrupt ends `watch` with 0.",
+    output: "Errors always go to standard error, so a script cannot mistake one for a value.",
+    failure: "The subcommand failed, or the agent could not be reached.",
     examples: &[
         ("serf kv put flags/dark-mode on", "Set a value on all members."),
-        ("serf kv put -copies=3 tls/ca.pem -file=ca.pem", "Store a file, and wait until three members have it."),
-        ("serf kv get flags/dark-mode", "Print a value."),
-        ("serf kv watch flags/", "Follow all keys that begin with flags/."),
-        ("serf kv delete -prefix flags/", "Delete them."),
-        ("serf kv revert -prefix flags/", "Bring them back."),
-        ("serf kv history flags/dark-mode", "Show the versions of a key, with their writers."),
-        ("serf kv export > values.json", "Save all values."),
-        ("serf kv import values.json", "Write them again."),
-        ("serf kv import -replace -dry-run values.json", "Show how the cluster differs from the file."),
+        ("serf kv get flags/dark-mode", "Read it on any member."),
+        ("serf kv export > values.json", "Back up all values."),
     ],
-    run,
+    run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
 };
-
-/// What `serf kv` can do.
-struct Verb {
-    name: &'static str,
-    /// The arguments, for errors.
-    usage: &'static str,
-    /// The flags of [`COMMAND`] that apply, besides `-format`.
-    flags: &'static [&'static str],
-    run: fn(&Flags, &mut Output) -> Result,
-}
-
-const VERBS: [Verb; 14] = [
-    Verb {
-        name: "put",
-        usage: "KEY VALUE|-|-file=PATH",
-        flags: &["file", "flags", "copies"],
-        run: |flags, out| block_on(write::put(flags, out)),
-    },
-    Verb { name: "get", usage: "KEY", flags: &[], run: |flags, out| block_on(read::get(flags, out)) },
-    Verb {
-        name: "delete",
-        usage: "KEY|-prefix PREFIX|-all",
-        flags: &["copies", "prefix", "all", "dry-run"],
-        run: |flags, out| block_on(write::delete(flags, out)),
-    },
-    Verb { name: "list", usage: "[PREFIX]", flags: &[], run: |flags, out| block_on(read::list(flags, out)) },
-    Verb {
-        name: "watch",
-        usage: "[PREFIX]",
-        flags: &[],
-        run: |flags, out| block_on(read::watch(flags, out)),
-    },
-    Verb {
-        name: "export",
-        usage: "[PREFIX]",
-        flags: &["data-dir"],
-        run: |flags, out| block_on(transfer::export(flags, out)),
-    },
-    Verb {
-        name: "import",
-        usage: "FILE|- [PREFIX]",
-        flags: &["replace", "copies", "dry-run"],
-        run: |flags, out| block_on(import::import(flags, out)),
-    },
-    Verb {
-        name: "history",
-        usage: "KEY",
-        flags: &[],
-        run: |flags, out| block_on(history::history(flags, out)),
-    },
-    Verb {
-        name: "revert",
-        usage: "KEY|-prefix PREFIX|-all",
-        flags: &["to", "prefix", "all", "since", "copies", "dry-run"],
-        run: |flags, out| block_on(history::revert(flags, out)),
-    },
-    Verb {
-        name: "status",
-        usage: "[options]",
-        flags: &[],
-        run: |flags, out| block_on(status::status(flags, out)),
-    },
-    Verb {
-        name: "accept",
-        usage: "[options]",
-        flags: &[],
-        run: |flags, out| block_on(status::accept(flags, out)),
-    },
-    Verb {
-        name: "merge",
-        usage: "[options]",
-        flags: &[],
-        run: |flags, out| block_on(status::merge(flags, out)),
-    },
-    Verb {
-        name: "discard",
-        usage: "[options]",
-        flags: &[],
-        run: |flags, out| block_on(status::discard(flags, out)),
-    },
-    Verb {
-        name: "forget",
-        usage: "[options]",
-        flags: &[],
-        run: |flags, out| block_on(status::forget(flags, out)),
-    },
-];
 
 /// The words of other programs, with the verbs for them.
 const SYNONYMS: [(&str, &str); 8] = [
@@ -188,59 +75,55 @@ const SYNONYMS: [(&str, &str); 8] = [
     ("restore", "import"),
 ];
 
-fn run(flags: &Flags, out: &mut Output) -> Result {
-    let verb = verb(flags)?;
+async fn run(flags: &Flags, out: &mut Output) -> Result {
+    let name = verb(flags)?.name;
+    COMMAND.check_flags(name, flags)?;
 
-    for flag in COMMAND.flags.iter().map(|flag| flag.name) {
-        if flag != FORMAT.name && !verb.flags.contains(&flag) && flags.given(flag).is_some() {
-            let fitting: Vec<_> =
-                VERBS.iter().filter(|it| it.flags.contains(&flag)).map(|it| it.name).collect();
-            let message = format!("-{flag} is only for {}, not for {}.", listed(&fitting), verb.name);
-            return Err(Failure::Usage(message));
-        }
-    }
-    (verb.run)(flags, out)
-}
-
-/// Such as `put, delete and import`.
-fn listed(names: &[&str]) -> String {
-    match names {
-        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
-        _ => names.concat(),
-    }
-}
-
-/// The words that may follow these on a command line, each with its arguments. `None` stands for files.
-pub(super) fn completions(before: &[String]) -> Option<Vec<(String, &'static str)>> {
-    match before.iter().find(|word| VERBS.iter().any(|verb| verb.name == *word)) {
-        None => Some(VERBS.iter().map(|verb| (verb.name.to_owned(), verb.usage)).collect()),
-        Some(verb) if verb == "import" => None,
-        Some(_) => Some(Vec::new()),
+    match name {
+        "put" => write::put(flags, out).await,
+        "get" => read::get(flags, out).await,
+        "delete" => write::delete(flags, out).await,
+        "list" => read::list(flags, out).await,
+        "watch" => read::watch(flags, out).await,
+        "export" => transfer::export(flags, out).await,
+        "import" => import::import(flags, out).await,
+        "history" => history::history(flags, out).await,
+        "revert" => history::revert(flags, out).await,
+        "status" => status::status(flags, out).await,
+        "accept" => status::accept(flags, out).await,
+        "merge" => status::merge(flags, out).await,
+        "discard" => status::discard(flags, out).await,
+        "forget" => status::forget(flags, out).await,
+        _ => Err(unknown_verb(name)),
     }
 }
 
-/// The verb that the first argument names. The error suggests a similar one.
-fn verb(flags: &Flags) -> Result<&'static Verb> {
+/// The subcommand that the first argument names.
+fn verb(flags: &Flags) -> Result<&'static Subcommand> {
     let word = flags.arguments.first().ok_or(Failure::Help)?.to_string();
-    if let Some(verb) = VERBS.iter().find(|verb| verb.name == word) {
-        return Ok(verb);
-    }
+    COMMAND.subcommand(&word).ok_or_else(|| unknown_verb(&word))
+}
 
-    let names = VERBS.map(|verb| verb.name);
+fn unknown_verb(word: &str) -> Failure {
+    let names: Vec<_> = SUBCOMMANDS.iter().map(|verb| verb.name).collect();
     let synonym = SYNONYMS.iter().find(|(other, _)| *other == word).map(|(_, name)| *name);
-    let hint = match synonym.or_else(|| nearest(&word, names)) {
+    let hint = match synonym.or_else(|| nearest(word, names.iter().copied())) {
         Some(meant) => format!("Did you mean '{meant}'?"),
         None => format!("Write one of: {}.", names.join(", ")),
     };
-    Err(Failure::Usage(format!("There is no command 'kv {}'. {hint}", escape_control(word))))
+    Failure::Usage(format!("There is no command 'kv {}'. {hint}", escape_control(word)))
 }
 
 /// The error for too few or too many arguments.
 fn wrong_arguments(flags: &Flags) -> Failure {
-    match verb(flags) {
-        Ok(verb) => Failure::Usage(format!("Write `serf kv {} {}`.", verb.name, verb.usage)),
-        Err(failure) => failure,
-    }
+    let verb = match verb(flags) {
+        Ok(verb) => verb,
+        Err(failure) => return failure,
+    };
+
+    let line = |form: &&str| format!("`serf kv {}`", [verb.name, *form].join(" ").trim_end());
+    let lines: Vec<_> = verb.forms.iter().map(line).collect();
+    Failure::Usage(format!("Wrong number of arguments. Write {}.", lines.join(" or ")))
 }
 
 /// The only argument after the verb, if there is one.
@@ -284,7 +167,7 @@ fn copies(flags: &Flags) -> Result<usize> {
     match usize::try_from(given) {
         Ok(copies @ 1..) => Ok(copies),
         _ => Err(Failure::Usage(format!(
-            "-copies={given} is invalid: it counts the agent, so write at least 1."
+            "-copies={given} is invalid: the local agent counts as one copy, so use at least 1."
         ))),
     }
 }

@@ -6,25 +6,24 @@ use roff::{Inline, Roff, bold, italic, roman};
 
 use super::*;
 use crate::command::CONNECTION_FLAGS;
-use crate::help::{explanation, sections};
+use crate::help::{scoped_explanation, sections};
 
 pub(crate) const COMMAND: Command = Command {
     name: "manual",
     synopsis: "Print manual pages",
     usage: "[options] [COMMAND]",
-    about: "Print the manual page of a command, or of the program as a whole, in the format of `man`. This command \
-        needs no running agent.",
+    about: "Print the man page for one command, or for serf as a whole. You do not need a running agent.",
     flags: &[
         Flag::text("dir", "DIR")
             .help("Write all pages to this directory, which must exist: serf.1, serf-agent.1 and so on."),
         Flag::text("markup", "MARKUP")
             .or("roff")
-            .help("Print roff for `man`, or markdown for one page about all commands."),
+            .help("Choose roff for `man`, or markdown for a single page that covers all commands."),
     ],
     connects: false,
     failure: "The command does not exist, or a page could not be written.",
     examples: &[
-        ("serf manual members | man -l -", "Read the manual page of a command."),
+        ("serf manual members | man -l -", "Read a command's man page."),
         ("serf manual -dir=/usr/local/share/man/man1", "Install all pages."),
     ],
     run,
@@ -63,7 +62,10 @@ fn install(dir: &str) -> Result<String> {
 fn page(command: &Command) -> String {
     let option = |flag: Flag| {
         let form = flag.form();
-        entry([bold(&form[..form.len() - flag.value.len()]), italic(flag.value)], &explanation(flag))
+        entry(
+            [bold(&form[..form.len() - flag.value.len()]), italic(flag.value)],
+            &scoped_explanation(command, flag),
+        )
     };
     let variable = |it: Flag| Some(entry([bold(it.env?)], &format!("Used if `-{}` is not given.", it.name)));
     let mut output = paragraphs(command.output);
@@ -77,20 +79,42 @@ fn page(command: &Command) -> String {
     let sections = vec![
         ("SYNOPSIS", Roff::from_iter([bold(format!("serf {}", command.name)), italic(command.usage)])),
         ("DESCRIPTION", paragraphs(command.about)),
+        ("SUBCOMMANDS", command.subcommands.iter().map(|it| subsection(command, it)).collect()),
         ("OPTIONS", command.flags().map(option).collect()),
         ("OUTPUT", output),
         ("EXIT STATUS", Roff::from_iter(codes)),
         ("ENVIRONMENT", command.flags().filter_map(variable).collect()),
-        ("EXAMPLES", command.examples.iter().map(|&(line, meaning)| entry([bold(line)], meaning)).collect()),
+        ("EXAMPLES", examples(command.examples)),
         ("SEE ALSO", paragraphs("`serf`(1)")),
     ];
     render(&format!("serf-{}", command.name), command.synopsis, sections)
 }
 
+/// The part of a manual page about one subcommand.
+fn subsection(command: &Command, subcommand: &Subcommand) -> Roff {
+    let mut text = Roff::new();
+    text.control("SS", [subcommand.name]).control("nf", []);
+    for usage in subcommand.usages(command) {
+        text.text([bold(usage)]);
+    }
+
+    text.control("fi", []).extend([
+        paragraphs(subcommand.about),
+        paragraphs(subcommand.output),
+        paragraphs(&format!("Exit code 1: {}", subcommand.failure)),
+        examples(subcommand.examples),
+    ]);
+    text
+}
+
+fn examples(examples: &[(&str, &str)]) -> Roff {
+    examples.iter().map(|&(line, meaning)| entry([bold(line)], meaning)).collect()
+}
+
 /// The manual page of the program, `serf(1)`.
 fn overview() -> String {
-    let about = "An agent, `serf agent`, runs on each machine and is a member of a cluster. The other commands \
-        connect to the agent on this machine or on another one. Each command has its own manual page.";
+    let about = "You run `serf agent` on each machine, and the agents form a cluster. The other commands \
+        talk to an agent, usually the one on the same machine. Each command has its own manual page.";
     let command =
         |it: &&Command| entry(prose(&format!("`serf-{}`(1)", it.name)), &format!("{}.", it.synopsis));
     let codes = [
@@ -159,29 +183,24 @@ Common to all commands:
 - **Timeouts**: connecting takes at most 10 seconds. A response has no time limit; Ctrl-C stops waiting.
 ";
 
-/// The command reference in Markdown. `site/build` makes it a page of the site.
+/// The command reference in Markdown, which is checked in as `docs/reference/commands.md`.
 fn reference() -> String {
     let row = |command: &&Command| format!("| [`{0}`](#{0}) | {1} |\n", command.name, cell(command.synopsis));
     let connection = "\n## Connection flags\n\nAll commands that connect to an agent have these flags:\n";
     sections([
         (HEAD, "\n| command | |\n|---|---|\n".to_owned() + &COMMANDS.iter().map(row).collect::<String>()),
-        (connection, flag_table(&CONNECTION_FLAGS)),
+        (connection, flag_table(&Command { flags: &CONNECTION_FLAGS, ..Command::PLAIN })),
         ("", COMMANDS.iter().copied().map(chapter).collect()),
     ])
 }
 
 fn chapter(command: &Command) -> String {
-    let paragraphs = |text: &str| text.lines().map(|line| format!("\n{line}\n")).collect::<String>();
-    let code =
-        |text: &str| if text.is_empty() { String::new() } else { format!("{}\n```\n", text.trim_end()) };
-    let examples: String =
-        command.examples.iter().map(|(line, about)| format!("# {about}\n{line}\n")).collect();
     let link =
         if command.connects { "The [connection flags](#connection-flags) are also valid." } else { "" };
     sections([
-        ("\n## ", format!("{0}\n\n    serf {0} {1}\n", command.name, command.usage)),
-        ("", paragraphs(command.about) + &flag_table(command.flags)),
-        ("", paragraphs(link) + &paragraphs(command.output)),
+        ("\n## ", format!("{}\n\n    {}\n", command.name, command.usage_line())),
+        ("", markdown(command.about) + &flag_table(command)),
+        ("", markdown(link) + &markdown(command.output)),
         ("\n```json\n", code(command.document)),
         ("\nExit code 1: ", format!("{}\n", command.failure)),
         (
@@ -192,13 +211,39 @@ fn chapter(command: &Command) -> String {
                 .map(|(code, meaning)| format!("\nExit code {code}: {meaning}\n"))
                 .collect(),
         ),
-        ("\n```sh\n", code(&examples)),
+        ("\n```sh\n", script(command.examples)),
+        ("", command.subcommands.iter().map(|it| subchapter(command, it)).collect()),
     ])
 }
 
-fn flag_table(flags: &[Flag]) -> String {
-    let row = |&flag: &Flag| format!("| `{}` | {} |\n", flag.form(), cell(&explanation(flag)));
-    sections([("\n| flag | |\n|---|---|\n", flags.iter().map(row).collect())])
+fn subchapter(command: &Command, subcommand: &Subcommand) -> String {
+    sections([
+        ("\n### ", format!("{} {}\n", command.name, subcommand.name)),
+        ("\n    ", subcommand.usages(command).join("\n    ") + "\n"),
+        ("", markdown(subcommand.about) + &markdown(subcommand.output)),
+        ("\nExit code 1: ", format!("{}\n", subcommand.failure)),
+        ("\n```sh\n", script(subcommand.examples)),
+    ])
+}
+
+/// Makes a Markdown paragraph of each line.
+fn markdown(text: &str) -> String {
+    text.lines().map(|line| format!("\n{line}\n")).collect()
+}
+
+/// The content of a code block, with its closing fence.
+fn code(text: &str) -> String {
+    if text.is_empty() { String::new() } else { format!("{}\n```\n", text.trim_end()) }
+}
+
+fn script(examples: &[(&str, &str)]) -> String {
+    code(&examples.iter().map(|(line, about)| format!("# {about}\n{line}\n")).collect::<String>())
+}
+
+fn flag_table(command: &Command) -> String {
+    let row =
+        |&flag: &Flag| format!("| `{}` | {} |\n", flag.form(), cell(&scoped_explanation(command, flag)));
+    sections([("\n| flag | |\n|---|---|\n", command.flags.iter().map(row).collect())])
 }
 
 /// Escapes text for a cell of a Markdown table.

@@ -133,8 +133,8 @@ fn flags_set_the_timing_of_the_checks_that_make_attempts() {
 fn invalid_command_line_is_rejected_before_the_agent_is_contacted() {
     let stopped = Agent::new(Program::Ours, "a", &[]).at_socket();
     for (arguments, error) in [
-        ("regster web.json", "There is no action 'regster'. Did you mean 'register'?"),
-        ("-name=web", "-name is a flag of `serf services register`, not of `list`."),
+        ("regster web.json", "There is no subcommand 'regster'. Did you mean 'register'?"),
+        ("-name=web", "-name is only for register, not for list."),
         ("pass", "Write `serf services pass ID`."),
         ("register web.json -port=1", "Write `serf services register FILE`, or"),
         ("register -name=web", "A service needs -name and -port."),
