@@ -10,11 +10,9 @@ use super::*;
 
 /// The configuration of an agent.
 pub(super) const CONFIG_FLAGS: [Flag; 2] = [
-    Flag::list("config-file", "PATH")
-        .help("Read this configuration file in JSON, or a directory of such files."),
-    Flag::list("config-dir", "PATH").help(
-        "Read all files in this directory that end in .json, in the order of their names, or a single file.",
-    ),
+    Flag::list("config-file", "PATH").help("Read this JSON configuration file, or a directory of them."),
+    Flag::list("config-dir", "PATH")
+        .help("Read every .json file in this directory, in alphabetical order. A single file works too."),
 ];
 
 /// Optional, because HashiCorp's agent ignores variables such as `SERF_RPC_ADDR` that are set for commands.
@@ -29,11 +27,11 @@ const FLAGS: FlagTable = FlagTable::starting_with(&[
     CONFIG_FLAGS[1],
     CONFIG_ENV,
     Flag::switch("check-config")
-        .help("Validate the configuration and exit. Prints every error with its file and line, or all settings if \
-            there is none. Exits with 1 if the configuration is invalid. Needs no network and changes nothing."),
+        .help("Validate the configuration and exit, without changing anything or using the network. Prints \
+            the resulting settings, or lists each error with its file and line and exits with 1."),
 
     sets("node_name"),
-    Flag::list("tag", "KEY=VALUE").help("Set a tag of this node."),
+    Flag::list("tag", "KEY=VALUE").help("Set a tag on this node."),
     sets("role"),
     sets("site"),
     sets("zone"),
@@ -85,17 +83,17 @@ const FLAGS: FlagTable = FlagTable::starting_with(&[
 pub(crate) const COMMAND: Command = Command {
     name: "agent",
     synopsis: "Runs a Serf agent",
-    about: "Run an agent, which makes this machine a member of a cluster, for failure detection and service \
-        discovery. The agent runs until it receives `serf leave` or a signal.\n\
-        SIGINT makes the agent leave the cluster and exit. SIGTERM makes it exit without a leave, so the other members \
-        report it as failed. SIGHUP makes it reload its configuration. SIGALRM makes it exit for a restart by its \
-        service manager: the other members keep it in service for 15 s.\n\
-        Settings come from configuration files, in the given order, then from the environment if -config-env is set, \
-        then from flags. Later sources override earlier ones.\n\
-        An event handler is a shell command that runs for events: COMMAND for all events, TYPE=COMMAND for one type, \
-        TYPE,TYPE=COMMAND for several. Types are member-join, member-leave, member-failed, member-update, member-reap, \
-        user, user:NAME, query, query:NAME and *. The type kv:PREFIX stands for changes of shared values, which * does \
-        not include.",
+    about: "Run the agent, which makes this machine a member of a cluster. It detects failures, runs your \
+        health checks and answers service lookups until you stop it with `serf leave` or a signal.\n\
+        Ctrl-C (SIGINT) leaves the cluster cleanly. SIGTERM exits without leaving, so the other members \
+        report this one as failed. SIGHUP reloads the configuration. SIGALRM exits so that a service \
+        manager can restart the agent, and the other members keep it in rotation for 15 seconds.\n\
+        Settings are read from configuration files in the order you give them, then from the environment \
+        if you pass -config-env, and finally from flags. Later sources override earlier ones.\n\
+        An event handler is a shell command that runs when something happens. Write COMMAND to handle all \
+        events, TYPE=COMMAND for one type, or TYPE,TYPE=COMMAND for several. The types are member-join, \
+        member-leave, member-failed, member-update, member-reap, user, user:NAME, query, query:NAME and *. \
+        To handle changes in the key-value store, use kv:PREFIX, which * does not include.",
     flags: FLAGS.as_slice(),
     flag_groups: &[
         ("Read a configuration", "config-file"),

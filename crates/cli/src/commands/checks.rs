@@ -9,31 +9,31 @@ use crate::table::for_people;
 
 pub(crate) const COMMAND: Command = Command {
     name: "checks",
-    synopsis: "List checks and drains, with their last errors",
+    synopsis: "List health checks and drains, with their latest errors",
     usage: "[options] [NODE]",
-    about: "List the checks and drains of the agent's node and of its services, each with its status and its last \
-        error. With NODE, list those of this member.\n\
-        Only the agent that runs a check of the node has the output of its command. Another member without services \
-        announces its checks only while one of them fails. HashiCorp's agent has only the names of failing checks.",
-    flags: &[
-        FORMAT,
-        Flag::switch("cluster").help("List the failing checks and the drains of all live members."),
-    ],
+    about: "List the health checks and drains of this node and its services, with the status and latest \
+        error of each. Pass NODE to look at another member.\n\
+        To see what a node check's command printed, run this on that node. If another member has no \
+        services, you only see its checks while one of them is failing. HashiCorp's agent only knows the \
+        names of failing checks.",
+    flags: &[FORMAT, Flag::switch("cluster").help("List failing checks and drains on all live members.")],
     has_trailing_flags: true,
     document: r#"[{
   "node": "web-2", "addr": "10.0.0.2:7946", "service": "web", "service_id": "web",
   "check": "http", "status": "failing", "reason": "HTTP status 500"
 }]"#,
-    output: "`status` is `passing`, `warning`, `failing` or `drained`. `service` and `service_id` are null for the \
-        node itself. `check` is null for a drain, and for a service without checks. The text has `-` for null.\n\
-        The items of a service have `weight_override` if `serf services weight` has set one.\n\
-        A failing check does not change the exit code. For that, run `serf doctor -health`.",
-    failure: "NODE is unknown or has failed or left, the agent does not have the state of its cluster yet, or it was \
-        not reached.",
+    output: "`status` is `passing`, `warning`, `failing` or `drained`. For the node itself, `service` and \
+        `service_id` are null. For a drain or a service without checks, `check` is null. The text output \
+        shows null as `-`.\n\
+        If you have changed a service's weight with `serf services weight`, its entries include \
+        `weight_override`.\n\
+        A failing check does not affect the exit code. Use `serf doctor -health` if you need that.",
+    failure: "NODE is unknown, has failed or has left, or the agent could not be reached or has not caught \
+        up with its cluster yet.",
     examples: &[
-        ("serf checks", "Find out why this node or one of its services is out of service."),
+        ("serf checks", "Find out why this node or one of its services is out of rotation."),
         ("serf checks web-2", "List the checks of another member."),
-        ("serf checks -cluster", "List all that is failing or drained."),
+        ("serf checks -cluster", "List everything that is failing or drained."),
     ],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
@@ -46,7 +46,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let node = match &flags.arguments[..] {
         [] => None,
         [node] if !is_cluster => Some(node.to_string()),
-        _ => return Err(Failure::Usage("Name one member, or set -cluster.".into())),
+        _ => return Err(Failure::Usage("Pass either one member's name or -cluster.".into())),
     };
 
     let agent = connect_to_read(flags).await?;
@@ -59,9 +59,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         let rows: Vec<_> = items.iter().map(row).collect();
         out.report(for_people(heading, &rows, out.colours), &items);
     } else if is_cluster {
-        note("no check fails, and nothing is drained.");
+        note("no checks are failing, and nothing is drained.");
     } else if node.is_some() {
-        note("this member announces no service, no drain and no failing check.");
+        note("this member reports no services, drains or failing checks.");
     } else {
         note("this node has no checks and no services. Add `checks` or `services` to its configuration.");
     }

@@ -33,33 +33,35 @@ use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "containers",
-    synopsis: "Register the containers of Docker or Podman",
-    about: "Register the labelled containers of this machine as services of the agent, and remove them when they end. \
-        The command runs until interrupted.\n\
-        A container counts if it has a label that begins with SERVICE_ or traefik. Each published port is a service. \
-        SERVICE_NAME, SERVICE_TAGS and SERVICE_CHECK_HTTP describe it, and SERVICE_PORT selects one port. \
-        SERVICE_80_NAME applies only to port 80 of the container. The labels of Traefik become tags.\n\
-        A container is registered when it runs and its HEALTHCHECK passes. It is out of service while it is unhealthy, \
-        paused or stopping. The services stay while the engine, the agent or this command restarts.",
+    synopsis: "Register Docker or Podman containers as services",
+    about: "Register this machine's containers as services, and deregister them when they stop. The \
+        command keeps running until you interrupt it.\n\
+        To opt a container in, give it a label that begins with SERVICE_ or traefik. Each published port \
+        becomes a service, unless you pick one with SERVICE_PORT. Describe the service with SERVICE_NAME, \
+        SERVICE_TAGS and SERVICE_CHECK_HTTP, or use a label such as SERVICE_80_NAME for just one of the \
+        container's ports. Traefik labels become tags.\n\
+        A container is registered once it is running and its HEALTHCHECK passes. It is out of rotation \
+        while it is unhealthy, paused or stopping. You can restart the engine, the agent or this command \
+        without losing the services.",
     #[rustfmt::skip]
     flags: &[
         Flag::text("engine", "PATH").or("/var/run/docker.sock").env("DOCKER_HOST")
             .help("Connect to Docker or Podman at this Unix socket."),
         Flag::duration("ttl").or("1m")
-            .help("Keep the services available for at most this long after the command has ended. The agent removes \
-                them after five times as long."),
-        Flag::switch("dry").help("Print the services of the containers and exit. Register nothing."),
+            .help("If this command stops, keep the services in rotation for up to this long. The agent \
+                deregisters them after five times as long."),
+        Flag::switch("dry").help("Print the services that would be registered, and exit."),
         FORMAT,
     ],
     document: r#"{"services": [{"container": "shop-1", "state": "ready", "service": {"name": "shop", "port": 32768,
         "id": "shop-1:8080", "weight": 1, "tags": ["traefik.enable=true"]}}]}"#,
-    output: "Only -dry prints JSON. Without -dry, the command prints one line for each change. Errors go to standard \
-        error.",
-    failure: "The agent was not reached at the start. With -dry: also if the engine was not reached, or a container \
-        cannot be registered.",
+    output: "The command prints one line per change, and sends errors to standard error. JSON output is \
+        only available with -dry.",
+    failure: "The agent could not be reached at startup. With -dry, the command also fails if it cannot \
+        reach the engine or a container cannot be registered.",
     examples: &[
-        ("serf containers -dry", "Show what the labels mean."),
-        ("serf containers -engine=/run/podman/podman.sock", "Follow the containers of Podman."),
+        ("serf containers -dry", "Check your labels without registering anything."),
+        ("serf containers -engine=/run/podman/podman.sock", "Use Podman instead of Docker."),
     ],
     run: |flags, out| block_on(run(flags, out)).map_err(Failure::on_stderr),
     ..Command::PLAIN

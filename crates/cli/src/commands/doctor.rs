@@ -17,20 +17,26 @@ pub(crate) const COMMAND: Command = Command {
     name: "doctor",
     synopsis: "Find out why nodes cannot reach each other",
     usage: "[options] [ADDRESS]",
-    about: "Probe the members, and print one line for each fault with its remedy. With ADDRESS, probe only the node at \
-        this gossip address, or the member with this name. The command joins no cluster.\n\
-        It finds blocked UDP and TCP, wrong keys, labels and ports, duplicate names, unreachable advertised addresses, \
-        lost large packets, overloaded and flapping nodes, lost and wrong sites, jumps of the local clock, and failing \
-        templates of this machine. It tests TCP and large packets only in the direction of the peer, so run it on \
-        both nodes.\n\
-        On a terminal, and with -health, it also reports failing checks with their last error, drains, and services \
-        without an available instance.\n\
-        The local agent sends the probes. If it does not run, or is one of HashiCorp's Serf, pass its configuration. \
-        The command then sends the probes by itself.",
-    flags: &[CONFIG_FLAGS[0], CONFIG_FLAGS[1], CONFIG_ENV, FORMAT, Flag::switch("health").help(
-            "Report checks, drains and services in pipes and JSON too. Exit with 1 if a check fails, or a service has \
-             no available instance.",
-        )],
+    about: "Probe the members, and explain each problem and how to fix it. To probe just one node, pass \
+        its gossip address or its name. Probing a node does not join its cluster.\n\
+        The doctor finds blocked UDP and TCP ports, mismatched keys, labels and ports, duplicate names, \
+        unreachable advertised addresses, dropped large packets, overloaded or flapping nodes, lost or \
+        misconfigured sites, and clock jumps and failing templates on this machine. It only tests TCP and \
+        large packets in the outgoing direction, so run it at both ends.\n\
+        On a terminal, or with -health, it also reports failing health checks, drains, and services with \
+        no available instance.\n\
+        Normally the local agent sends the probes. If it is not running, or is HashiCorp's agent, pass its \
+        configuration and the command will send them itself.",
+    flags: &[
+        CONFIG_FLAGS[0],
+        CONFIG_FLAGS[1],
+        CONFIG_ENV,
+        FORMAT,
+        Flag::switch("health").help(
+            "Report health checks, drains and services even in a pipe or in JSON, and exit with 1 if a \
+             check is failing or a service has no available instance.",
+        ),
+    ],
     has_trailing_flags: true,
     document: r#"{
   "healthy": false, "examined": 2, "skipped": 0,
@@ -39,15 +45,15 @@ pub(crate) const COMMAND: Command = Command {
     "remedy": "Allow UDP to and from this port in all firewalls on the way."
   }]
 }"#,
-    output: "One run examines at most 32 live and 32 failed members, chosen at random, and none of a lost site. \
-        `skipped` counts the others. `node` is empty if the name is unknown.",
-    failure: "There is a finding, or the agent was not reached. Checks and services count only with -health, and \
-        drains never.",
+    output: "Each run examines a random sample of up to 32 live and 32 failed members, leaving out lost \
+        sites. `skipped` counts the rest. `node` is empty if the name is unknown.",
+    failure: "The doctor found a problem, or the agent could not be reached. Health checks and services \
+        only count with -health, and drains never do.",
     examples: &[
-        ("serf doctor", "Examine this node and its members."),
-        ("serf doctor -health", "Also fail if a check fails, as in a monitoring script."),
+        ("serf doctor", "Examine this node and its peers."),
+        ("serf doctor -health", "Include health checks in the exit code, for a monitoring script."),
         ("serf doctor 10.0.0.7", "Find out why a join fails."),
-        ("serf doctor -config-dir=/etc/serf", "Find out why the agent exits at its start."),
+        ("serf doctor -config-dir=/etc/serf", "Find out why the agent exits at startup."),
     ],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
@@ -71,7 +77,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let is_health_required = flags.is_on("health");
     if is_health_required && bypasses_agent(flags) {
         return Err(Failure::Usage(
-            "-health needs the agent, so it does not work with a configuration.".into(),
+            "-health needs the agent to be running, so you cannot combine it with the -config flags.".into(),
         ));
     }
 
@@ -104,7 +110,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     if is_healthy && health.has_fault() {
         note("checks and services change the exit code only with -health.");
     } else if !shows_health && !bypasses_agent(flags) {
-        note("this output has no checks, drains and services. Set -health for them.");
+        note("this output leaves out checks, drains and services. Add -health to include them.");
     }
     exit_code(is_healthy)
 }
@@ -150,7 +156,7 @@ pub(super) async fn examine_with_agent(flags: &Flags, address: &str) -> Result<D
         Ok(agent) => agent,
         Err(Error::Dial(DialError::Unix { source, .. })) if source.kind() == ErrorKind::PermissionDenied => {
             let remedy = "Run the command as root or as the agent's user, or set -rpc-addr.";
-            return fault("no-agent", "This user has no permission for the socket.", remedy);
+            return fault("no-agent", "You do not have permission to use the agent's socket.", remedy);
         }
         Err(Error::Dial(error)) => {
             let remedy = "Start the agent, set -rpc-addr, or probe without an agent by passing -config-dir.";

@@ -9,35 +9,36 @@ use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "drain",
-    synopsis: "Take a member out of service, or put it back",
+    synopsis: "Take a member out of rotation, or put it back",
     usage: "[options] [on|off]",
-    about: "Take the agent's node out of DNS, templates, service discovery, rolling queries and one_of handlers, or \
-        put it back. The node stays a member of the cluster.\n\
-        A drained node has the tag drained=true. The tag survives a reload. It survives a restart if the agent \
-        has a snapshot or a tags file. Otherwise the command prints a warning to standard error.\n\
-        With -service, the command changes only that service of the node. Its drain and the node's are independent: \
-        the service is available when both have ended.\n\
-        With -node, the command changes that member. The member stores the drain, with the reason and the name of this \
-        node. A drain without a reason keeps the current one. With -node or -reason, `on` is the default.",
+    about: "Take this node out of rotation before you work on it, or put it back afterwards. It stays in \
+        the cluster, but DNS, templates, service discovery, rolling deploys and one_of handlers leave it \
+        out.\n\
+        A drain sets the tag drained=true, which survives a reload. It also survives a restart if the \
+        agent has a data directory, a snapshot or a tags file, and you get a warning if not.\n\
+        Use -service to drain just one service. Node drains and service drains are independent, so a \
+        service only returns when neither is in place.\n\
+        Use -node to drain another member, which records the reason and who asked. Draining again without \
+        -reason keeps the earlier reason. With -node or -reason, you can leave out `on`.",
     flags: &[
         FORMAT,
-        Flag::text("service", "ID").help("Drain only the service with this ID, or put it back."),
-        Flag::text("node", "NODE")
-            .help("Drain the member with this name instead of this node, or put it back."),
-        Flag::text("reason", "TEXT")
-            .help("Show this reason for the drain on all members, in at most 200 bytes."),
+        Flag::text("service", "ID").help("Only act on the service with this ID."),
+        Flag::text("node", "NODE").help("Act on this member instead of the local node."),
+        Flag::text("reason", "TEXT").help("Say why, in up to 200 bytes. All members show the reason."),
     ],
     has_trailing_flags: true,
     document: r#"{"drained": true}"#,
-    output: "The command ends when the tag has been gossiped. Proxies follow a moment later.\n\
-        On a terminal, it warns if a drained service has no other available instance.",
-    failure: "The tags together are too long, the node has no such service, or the agent was not reached. With -node, \
-        also if the member is unknown, does not answer, or accepts no remote drains.",
+    output: "The command returns once the change has been gossiped, and load balancers follow a moment \
+        later.\n\
+        On a terminal, it warns you if you have drained the last available instance of a service.",
+    failure: "The node's tags would be too long, it has no such service, or the agent could not be \
+        reached. With -node, the command also fails if the member is unknown, does not answer, or does not \
+        allow remote drains.",
     examples: &[
-        ("serf drain on", "Take this node out of service."),
+        ("serf drain on", "Take this node out of rotation."),
         ("serf drain off", "Put it back."),
-        ("serf drain -service=api on", "Take only the service api of this node out of service."),
-        ("serf drain -node=web-2 -reason='new disk'", "Take another member out of service."),
+        ("serf drain -service=api on", "Take only this node's api service out of rotation."),
+        ("serf drain -node=web-2 -reason='new disk'", "Take another member out of rotation."),
         ("serf drain -node=web-2 off", "Put that member back."),
     ],
     run: |flags, out| block_on(run(flags, out)),
@@ -137,7 +138,7 @@ async fn drain_member(drained: bool, flags: &Flags, out: &mut Output) -> Result 
     let (node, service) = (node.as_deref(), service.as_deref());
     let reason = flags.text("reason");
     if !drained && !reason.is_empty() {
-        return Err("Error: the end of a drain has no reason; remove -reason".into());
+        return Err("Error: -reason only applies when you start a drain; remove -reason".into());
     }
 
     let agent = connect(flags).await?;

@@ -6,24 +6,24 @@ pub(crate) const COMMAND: Command = Command {
     name: "event",
     synopsis: "Send a custom event through the Serf cluster",
     usage: "[options] NAME [PAYLOAD]",
-    about: "Send a user event to all nodes of the cluster. Event handlers receive the name in SERF_USER_EVENT and the \
-        payload on standard input. Name and payload together have at most 512 bytes by default.",
+    about: "Send a user event to every node in the cluster. Event handlers get the name in SERF_USER_EVENT \
+        and the payload on standard input. By default, the name and payload together must fit in 512 bytes.",
     flags: &[
         Flag::switch("coalesce").or("true").help(
-            "Deliver every event. By default, agents deliver only the latest of several events that have \
-             the same name and arrive within 3 seconds.",
+            "Deliver every event. Normally, when several events with the same name arrive within 3 \
+             seconds, agents only deliver the latest.",
         ),
         PAYLOAD_FILE,
         FORMAT,
     ],
     document: r#"{"event": "deploy", "coalesce": true}"#,
-    output: "The command returns when the agent has accepted the event. It does not report which nodes received the \
-        event; use `serf query` for that.",
-    failure: "Name and payload together are too long, or the agent was not reached.",
+    output: "The command returns as soon as the agent accepts the event. If you need to know which nodes \
+        received it, use `serf query` instead.",
+    failure: "The name and payload are too long, or the agent could not be reached.",
     examples: &[
         ("serf event deploy 1f3870be", "Trigger a deployment on all nodes."),
-        ("serf event -coalesce=false tick", "Deliver each of these events."),
-        ("date | serf event -payload-file=- now", "Send the output of a program as payload."),
+        ("serf event -coalesce=false tick", "Deliver this event even if another tick follows right away."),
+        ("date | serf event -payload-file=- now", "Send a program's output as the payload."),
     ],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN

@@ -10,19 +10,16 @@ pub(crate) const COMMAND: Command = Command {
     name: "force-leave",
     synopsis: "Forces a member of the cluster to enter the \"left\" state",
     usage: "[options] NODE",
-    about: "Mark a failed node as left, so that the other members stop trying to reach it. Without this command, they \
-        list it as failed for 24 hours by default.\n\
-        A node that is still alive becomes a member again by itself. `serf keys -rotate -exclude=NODE` removes such a \
-        node for good.",
-    flags: &[
-        FORMAT,
-        Flag::switch("prune").help("Also remove the node from the list of members immediately."),
-    ],
+    about: "Tell the cluster that a failed node is gone for good, so the other members mark it as left and \
+        stop trying to reach it. Otherwise they list it as failed for 24 hours by default.\n\
+        A node that is still running will simply come back. To lock it out, use `serf keys -rotate \
+        -exclude=NODE`.",
+    flags: &[FORMAT, Flag::switch("prune").help("Also remove the node from the member list right away.")],
     document: r#"{"node": "web-7", "prune": false}"#,
-    output: "Text output is empty. For a node that is still alive, standard error has a warning. An unknown name is not \
-        an error; on a terminal, a note reports it.",
+    output: "In text format, the command prints nothing on success. It warns on standard error if the node \
+        is still alive. An unknown name is not an error, though you get a note on a terminal.",
     examples: &[
-        ("serf force-leave web-7", "Mark a machine that will not return as left."),
+        ("serf force-leave web-7", "Retire a machine that is not coming back."),
         ("serf force-leave -prune web-7", "Also remove it from the list of members."),
     ],
     run: |flags, out| block_on(run(flags, out)),
@@ -55,8 +52,8 @@ fn report_futility(node: &Text, members: &[Member]) {
     match members.iter().find(|member| member.name == *node) {
         // A script gets this too: a machine that it should remove keeps its access.
         Some(member) if member.status() == Status::Alive => info::warn(&format!(
-            "{quoted} still runs, so it returns by itself. Stop its agent first, or remove it for good with \
-             `serf keys -rotate -exclude={node}`"
+            "{quoted} is still running, so it will come back by itself. Stop its agent first, or remove it \
+             for good with `serf keys -rotate -exclude={node}`"
         )),
         Some(_) => {}
         None => {

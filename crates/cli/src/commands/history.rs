@@ -10,17 +10,17 @@ use crate::table::for_people;
 
 pub(crate) const COMMAND: Command = Command {
     name: "history",
-    synopsis: "List the latest changes of members, with their reasons",
+    synopsis: "Show what changed recently, and why",
     usage: "[options] [NODE]",
-    about: "List what the agent has seen, the oldest first: members that joined, became unreachable, \
-        failed or left, changes of their services, checks and drains, lost sites, and the agent's own stalls. \
-        With NODE, list only the changes of this member, and its current state.\n\
-        The times have the agent's time zone, like its log. The agent keeps 1,000 entries of each topic, such as \
-        failures or checks, and at most 50 of them for one member, service or check. With a data directory, \
-        it keeps them across restarts.",
+    about: "Show what this agent has seen, oldest first. That includes members joining, becoming \
+        unreachable, failing or leaving, changes to their services, health checks and drains, lost sites, \
+        and times when the agent itself stalled. Pass NODE to see one member's history and current state.\n\
+        Times are in the agent's time zone, as in its log. The agent keeps 1,000 entries per topic, such \
+        as failures or checks, and up to 50 of those for any one member, service or check. If it has a \
+        data directory, the history survives restarts.",
     flags: &[
         FORMAT,
-        Flag::text("service", "NAME").help("List only the changes of the service with this name or ID."),
+        Flag::text("service", "NAME").help("Only show changes to the service with this name or ID."),
     ],
     has_trailing_flags: true,
     document: r#"{
@@ -34,26 +34,27 @@ pub(crate) const COMMAND: Command = Command {
     "cause": "silent", "reporter": "db-1", "reason": "silent, reported by db-1", "failing": [], "drained": false
   }
 }"#,
-    output: "`change` is `joined`, `restarted`, `unreachable`, `reachable`, `flapping`, `failed`, `left`, `forced-out`, \
-        `removed`, `excluded`, `check-failing`, `check-passing`, `drained`, `undrained` or `stalled`. A change of a service is \
-        `service-registered`, `service-deregistered`, `service-failing`, `service-passing`, `service-drained` or \
-        `service-undrained`, and has `service` and `service_id`. A change of a check has `check`, and a stall has \
-        `seconds`. A change of a site is `site-lost` or `site-returned`, and has `site` and `members`. \
-        `reason` is for people, and its words may change. For a failing check, it is the error.\n\
-        `dropped` counts the entries of all members that newer ones have replaced. `current` is present if NODE is in \
-        the member list.",
-    failure: "NODE is unknown, the agent keeps no history, or it was not reached.",
+    output: "`change` is `joined`, `restarted`, `unreachable`, `reachable`, `flapping`, `failed`, `left`, \
+        `forced-out`, `removed`, `excluded`, `check-failing`, `check-passing`, `drained`, `undrained` or \
+        `stalled`. For a service, it is `service-registered`, `service-deregistered`, `service-failing`, \
+        `service-passing`, `service-drained` or `service-undrained`, and the entry includes `service` and \
+        `service_id`. For a site, it is `site-lost` or `site-returned`, and the entry includes `site` and \
+        `members`. Entries for checks include `check`, and stalls include `seconds`.\n\
+        `reason` is meant for people, so its wording may change. For a failing check, it holds the error.\n\
+        `dropped` counts the old entries that were discarded to make room, across all members. `current` \
+        is present if NODE is in the member list.",
+    failure: "NODE is unknown, or the agent keeps no history or could not be reached.",
     examples: &[
-        ("serf history", "List the changes of all members."),
-        ("serf history web-2", "Find out since when and why a member is out of service."),
-        ("serf history -service=web", "Find out when the instances of a service have failed, and why."),
+        ("serf history", "See what changed across the cluster."),
+        ("serf history web-2", "Find out when a member went out of rotation, and why."),
+        ("serf history -service=web", "Find out when a service's instances failed, and why."),
     ],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
 };
 
-const NO_HISTORY: &str =
-    "Error: this agent keeps no history: it is HashiCorp's, or Serfdom 48e933f; `serf monitor` shows its log";
+const NO_HISTORY: &str = "Error: this agent keeps no history: it is HashiCorp's Serf or an early version \
+    of Serfdom; `serf monitor` shows its log";
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     if flags.arguments.len() > 1 {
@@ -85,7 +86,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
     if history.dropped > 0 {
         note(&format!(
-            "older entries are missing. The agent has dropped {} of all members.",
+            "older entries are missing, because the agent has dropped {} across all members to make room.",
             history.dropped
         ));
     }
@@ -103,7 +104,7 @@ fn select_service(history: &mut HistoryResponse, service: &str) {
     if history.entries.is_empty() {
         let meant = nearest(service, names.iter().map(String::as_str));
         let hint = meant.map(|meant| format!(" Did you mean '{meant}'?")).unwrap_or_default();
-        note(&escape_control(format!("the history has no change of the service '{service}'.{hint}")));
+        note(&escape_control(format!("the history shows no changes to the service '{service}'.{hint}")));
     }
 }
 

@@ -9,12 +9,12 @@ use super::*;
 pub(crate) const COMMAND: Command = Command {
     name: "info",
     synopsis: "Provides debugging information for operators",
-    about: "Show the state of the agent: its name and tags, member counts, logical clocks, queue lengths, event \
-        handlers and runtime.",
+    about: "Show the agent's internal state for debugging, including its name and tags, member counts, \
+        logical clocks, queue lengths, event handlers and runtime.",
     flags: &[FORMAT],
     document: r#"{"agent": {"name": "n1"}, "serf": {"failed": "0", "members": "3"}}"#,
-    output: "Sections with names and values. All values are strings, including numbers. The example is shortened: the \
-        sections are agent, event_handlers, runtime, serf and tags.",
+    output: "The output is divided into the sections agent, event_handlers, runtime, serf and tags. All \
+        values are strings, even the numbers.",
     examples: &[
         ("serf info", "Show the state of the agent."),
         ("serf info -format=json | jq -r .serf.members", "Print the number of members."),

@@ -11,20 +11,22 @@ use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "inventory",
-    synopsis: "Print the members as an inventory for Ansible",
-    about: "Print the members that are alive, pass their checks and are not drained, as a dynamic inventory for \
-        Ansible. Each member is in the group serf, and in tag_KEY_VALUE for each of its tags. It is in \
-        service_NAME for each service of which it has an available instance.\n\
-        Unreachable members are left out, but never more than half of a group.",
+    synopsis: "Print the members as an Ansible inventory",
+    about: "Print a dynamic inventory for Ansible, with the members that are alive, healthy and not \
+        drained. Every member goes into the group serf, into tag_KEY_VALUE for each of its tags, and into \
+        service_NAME for each of its available services.\n\
+        Unreachable members are left out, but if many stop answering at once, at least half of each group \
+        is kept.",
     flags: &[
         Flag::switch("list").help("Print all groups and hosts. This is the default."),
         Flag::text("host", "NODE").help("Print only the variables of this host."),
         Flag::switch("all")
-            .help("Also list live members and instances that are unreachable, fail a check or are drained."),
+            .help("Include live members and instances that are unreachable, failing or drained."),
     ],
-    output: "The output is JSON. Each host has the variables `ansible_host`, `serf_name` and `serf_tags`. A host with \
-        services also has the list `serf_services`. Ansible does not evaluate templates in these variables.",
-    examples: &[("serf inventory --list", "Print the inventory, as Ansible requests it.")],
+    output: "The output is always JSON. Each host gets the variables `ansible_host`, `serf_name` and \
+        `serf_tags`, plus `serf_services` if it runs any services. Ansible does not evaluate templates in \
+        these variables.",
+    examples: &[("serf inventory --list", "Print the inventory the way Ansible asks for it.")],
     // Ansible shows only the standard error of an inventory script.
     run: |flags, out| block_on(run(flags, out)).map_err(Failure::on_stderr),
     ..Command::PLAIN

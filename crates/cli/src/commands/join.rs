@@ -8,16 +8,17 @@ pub(crate) const COMMAND: Command = Command {
     name: "join",
     synopsis: "Tell Serf agent to join cluster",
     usage: "[options] ADDRESS...",
-    about: "Make the running agent join the cluster of the nodes at these addresses. One node that answers is enough. \
-        If the agent is already in a cluster, the two clusters merge.\n\
-        An address is HOST, HOST:PORT or [IPV6]:PORT. The default port is the agent's own.",
+    about: "Tell the running agent to join a cluster, by giving it the address of one or more members. \
+        Only one of them has to answer. If the agent is already in a cluster, the two clusters merge.\n\
+        Write each address as HOST, HOST:PORT or [IPV6]:PORT. The port defaults to the agent's own gossip \
+        port.",
     flags: &[FORMAT, Flag::switch("replay").help("Also deliver user events that were sent before the join.")],
     document: r#"{"addresses": ["10.0.0.7", "10.0.0.8"], "joined": 1}"#,
-    output: "The result is the number of addresses that answered. It is not an error if some did not; the agent's log \
-        lists them.",
-    failure: "No address answered, or the agent was not reached.",
+    output: "The command prints how many addresses answered. You can find the ones that did not in the \
+        agent's log.",
+    failure: "No address answered, or the agent could not be reached.",
     examples: &[
-        ("serf join 10.0.0.7 10.0.0.8", "Join the cluster of these two nodes."),
+        ("serf join 10.0.0.7 10.0.0.8", "Join through either of these two members."),
         ("serf join -replay [2001:db8::7]:7946", "Join over IPv6, and receive recent user events."),
     ],
     run: |flags, out| block_on(run(flags, out)),

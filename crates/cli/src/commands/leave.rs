@@ -5,14 +5,16 @@ use super::*;
 pub(crate) const COMMAND: Command = Command {
     name: "leave",
     synopsis: "Gracefully leaves the Serf cluster and shuts down",
-    about: "Make the agent leave the cluster and exit. Other members list the node as left, not as failed.\n\
-        The command takes no name. On a terminal, it rejects all but that of the agent's node.",
+    about: "Tell the agent to leave the cluster and exit. The other members then list it as left rather \
+        than failed.\n\
+        This always stops the agent that you are connected to, so do not pass a member's name. On a \
+        terminal, another member's name is rejected, but in a script it is ignored.",
     flags: &[FORMAT],
     document: r#"{"left": true}"#,
-    output: "The command returns when another member has all shared values of this node, and the leave has reached \
-        other members. The agent then exits.",
-    failure: "The agent was not reached, or the leave has failed. Or no member has confirmed the shared values within \
-        20 s: the agent then leaves and exits all the same.",
+    output: "The command returns once another member has all of this node's shared values and the leave \
+        has been gossiped. The agent then exits.",
+    failure: "The agent could not be reached or could not leave. The command also fails if no member \
+        confirms the shared values within 20 seconds, although the agent still leaves and exits.",
     examples: &[("serf leave", "Remove this machine from the cluster.")],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN

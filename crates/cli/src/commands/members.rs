@@ -21,18 +21,18 @@ pub(crate) const COMMAND: Command = Command {
     name: "members",
     synopsis: "Lists the members of a Serf cluster",
     about: "List the members of the cluster with their addresses, states and tags.\n\
-        Filters are regular expressions that must match the whole value. With several filters, a member must match all \
-        of them.",
+        Filters are regular expressions that must match the whole value. If you give several, a member \
+        must match all of them.",
     flags: &[
         Flag::switch("detailed").help(
-            "Also show protocol versions, which JSON output always has. A terminal and JSON also get the version of \
-                Serfdom that each agent runs.",
+            "Also show protocol versions, which JSON always includes. On a terminal and in JSON, add each \
+             agent's Serfdom version too.",
         ),
         FORMAT,
         Flag::text("name", "REGEXP").help("Show only members whose name matches."),
         Flag::text("status", "REGEXP").help(
-            "Show only members whose state matches: alive, leaving, left or failed. On a terminal also \
-                unreachable, failing or drained, which include the services.",
+            "Show only members whose state matches: alive, leaving, left or failed. On a terminal, you can \
+             also select unreachable, failing or drained, which take a member's services into account.",
         ),
         Flag::list("tag", "KEY=REGEXP").help("Show only members whose tag KEY matches."),
         Flag::switch("watch").help("Print the list again after each change, until interrupted."),
@@ -43,15 +43,15 @@ pub(crate) const COMMAND: Command = Command {
   {"name": "n1", "addr": "127.0.0.1:17901", "port": 17901, "tags": {"dc": "east", "role": "web"},
    "status": "alive", "protocol": {"max": 5, "min": 2, "version": 5}}
 ]}"#,
-    output: "Text output has one line per member, sorted by name. On a terminal it has a heading, and states have \
-        colours unless NO_COLOR is set. In JSON, an empty list is `null`.\n\
-        In place of `alive`, a terminal shows the first of these that applies: `unreachable`, `drained`, `failing`, \
-        `service-failing` or `service-drained`. It also shows the reason, a summary, and the command to run next. \
-        Scripts see `alive`; they can use `serf checks -cluster`.\n\
-        With -watch, the list is printed again after each change. On a terminal it replaces the previous list. \
-        Otherwise an empty line separates the lists, or each list is one line of JSON. The state `leaving` causes no \
-        event, so it appears only with the next change. A terminal follows reachability and services twice a second, or less often \
-        if the agent responds slowly.",
+    output: "The text output lists one member per line, sorted by name. A terminal adds a heading, and \
+        colours unless you set NO_COLOR. In JSON, an empty list is `null`.\n\
+        If a live member has a problem, a terminal shows the first of these that applies: `unreachable`, \
+        `drained`, `failing`, `service-failing` or `service-drained`. It also tells you why, and what to \
+        run next. Scripts still see `alive`, so use `serf checks -cluster` there.\n\
+        With -watch, a terminal redraws the list after each change. It refreshes reachability and services \
+        twice a second, or less often if the agent is slow. In a pipe, the lists are separated by blank \
+        lines, or printed as one line of JSON each. The state `leaving` triggers no event, so it only \
+        shows up with the next change.",
     examples: &[
         ("serf members -status=alive -tag role=web", "List the web servers that are alive."),
         (

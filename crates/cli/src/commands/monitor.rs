@@ -8,8 +8,8 @@ use super::*;
 pub(crate) const COMMAND: Command = Command {
     name: "monitor",
     synopsis: "Stream logs from a Serf agent",
-    about: "Print the latest lines of the agent's log, then new log lines and events until interrupted. The level may \
-        be lower than the log level of the agent itself.",
+    about: "Print the agent's recent log lines, and then follow its log and events until you press Ctrl-C. \
+        You can ask for more detail than the agent's own log level, without restarting it.",
     flags: &[
         Flag::text("log-level", "LEVEL")
             .or("info")
@@ -25,13 +25,13 @@ pub(crate) const COMMAND: Command = Command {
 {"event":"user","name":"deploy","ltime":7,"coalesce":true,"payload":"v1.2","payload_base64":"djEuMg=="}
 {"event":"query","name":"load","ltime":3,"payload":"","payload_base64":""}
 {"lost":12}"#,
-    output: "Each line is one JSON document: a log line with its level, an event in the format of the HTTP API, or the \
-        number of lines and events that were dropped because they arrived too fast. If a payload is not UTF-8, \
-        `payload` is `null`; `payload_base64` is always complete. If the agent exits, standard error gets a final \
-        message.",
-    failure: "The agent exited or was not reached. An interrupt ends the command with 0.",
+    output: "With -format=json, each line is a log entry, an event in the HTTP API's format, or a count of \
+        the lines and events that were dropped because they arrived too fast. `payload` is `null` if the \
+        payload is not UTF-8, but you can always read `payload_base64`. If the agent exits, a final \
+        message goes to standard error.",
+    failure: "The agent exited or could not be reached. Ctrl-C exits with 0.",
     examples: &[
-        ("serf monitor -log-level=debug", "Show the debug log of the agent."),
+        ("serf monitor -log-level=debug", "Follow the agent's debug log."),
         (
             "serf monitor -format=json | jq -r 'select(.event == \"user\").name'",
             "Print the names of user events.",

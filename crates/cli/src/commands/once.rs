@@ -12,35 +12,42 @@ use crate::command::ADDRESS_VARIABLE;
 
 pub(crate) const COMMAND: Command = Command {
     name: "once",
-    synopsis: "Run a job on only one member",
+    synopsis: "Run a cron job on just one member",
     usage: "[options] NAME -- PROGRAM [ARGUMENT...]",
-    about: "Run PROGRAM only if this member is chosen for the job NAME, and a majority of the cluster answers it. Put \
-        the same line into the crontab of every member that -where selects: a member without it can be chosen too.\n\
-        This is no lock. If a member joins, fails or is drained at that moment, the job can run twice, or not at all. \
-        Nothing prevents an overlap with an earlier run, and no run is repeated. Use it for jobs that tolerate that.\n\
-        The choice is a hash of NAME and the available members, so it stays the same while they do. A member that is \
-        drained, has failed or has a failing node check is not chosen.",
+    about: "Run a cron job on just one machine. Put the same line in the crontab of every member, or of \
+        every member that -where selects, because any of them may be chosen. The chosen member runs \
+        PROGRAM if it can reach a majority of the cluster.\n\
+        This is not a lock. If a member joins, fails or is drained at just that moment, the job may run \
+        twice or not at all. It may also overlap with an earlier run, and a missed run is never retried. \
+        Only use it for jobs that can tolerate this.\n\
+        The choice is based on a hash of NAME, so it stays the same as long as the same members are \
+        available. Members that are drained, have failed or have a failing node check are never chosen.",
     flags: &[
         Flag::list("where", "KEY=VALUE")
-            .help("Choose only among members whose tag KEY has exactly this value. The value * matches any."),
+            .help("Choose only among members whose tag KEY has exactly this value. Use * for any value."),
         Flag::integer("majority").help(
-            "Require answers from at least N members, besides more than half of all alive and failed ones. Set it \
-             for a cluster of a fixed size: agents forget failed members after a day, and may at a restart.",
+            "Require answers from at least N members, as well as from more than half of all alive and \
+             failed ones. Set this if your cluster has a fixed size, because agents forget failed members \
+             after a day, and sometimes when they restart.",
         ),
-        Flag::switch("dry").help("Print the name of the chosen member, and run nothing. PROGRAM is optional."),
+        Flag::switch("dry")
+            .help("Print which member is chosen, without running anything. You can leave out PROGRAM."),
     ],
     has_trailing_flags: true,
     handles_data: true,
-    output: "On the chosen member, input, output, signals and the exit code are those of PROGRAM. No shell reads its \
-        arguments.\n\
-        The other members print nothing, except on a terminal, and exit with 0. So a command after && runs on all \
-        members: put all steps into PROGRAM.",
-    failure: "The agent was not reached or has not joined its cluster, no member is available, or the chosen one does \
-        not answer or has no majority. Standard error has the reason.",
+    output: "On the chosen member, PROGRAM takes over the input, output, signals and exit code. It is run \
+        directly, without a shell.\n\
+        The other members exit with 0, and stay silent except on a terminal. That means a command after && \
+        would run on every member, so put all the steps inside PROGRAM.",
+    failure: "The agent could not be reached or has not joined its cluster, no member is available, or the \
+        chosen member does not answer or cannot reach a majority. The reason goes to standard error.",
     other_codes: &[(NOT_STARTED, "PROGRAM cannot be started."), (NOT_FOUND, "PROGRAM does not exist.")],
     examples: &[
         ("serf once backup -- /usr/local/bin/backup --full", "Run a backup on one member."),
-        ("serf once -where role=db -majority=3 vacuum -- vacuumdb --all", "Choose a database in a cluster of five."),
+        (
+            "serf once -where role=db -majority=3 vacuum -- vacuumdb --all",
+            "Run on one of the database servers in a cluster of five.",
+        ),
         ("serf once -dry backup", "Print the member that would run the backup."),
     ],
     run,
@@ -96,7 +103,7 @@ fn job(flags: &Flags) -> Result<JobRequest> {
 
     let majority = flags.integer("majority");
     let majority = usize::try_from(majority).map_err(|_| {
-        format!("Error: -majority is {majority}; write a number of members, such as 3 for five")
+        format!("Error: -majority is {majority}; write a number of members, such as 3 in a cluster of five")
     })?;
     Ok(JobRequest { name, tags: selector.0, majority })
 }

@@ -22,74 +22,81 @@ pub(crate) const COMMAND: Command = Command {
     name: "query",
     synopsis: "Send a query to the Serf cluster",
     usage: "[options] NAME [PAYLOAD]",
-    about: "Send a query to the nodes of the cluster, and print their responses until the timeout. Nodes respond with \
-        the output of their event handlers.\n\
-        With -results or -at-a-time, Serfdom nodes report the exit code and the last 64 KiB of output of their \
-        handler, also after a failure. Other nodes have failed if they do not respond within -timeout.\n\
-        A node must match all of -service, -where, -node and -tag.",
+    about: "Run an event handler across the cluster, and print each node's output until the timeout. Use \
+        -service, -where, -node and -tag to narrow down the nodes. If you combine them, a node must match \
+        them all.\n\
+        Add -results to see whether each handler succeeded, or -at-a-time for a rolling deploy. Serfdom \
+        agents then report the handler's exit code and the last 64 KiB of its output, even if it failed. \
+        Other nodes count as failed if they do not respond within -timeout.",
     #[rustfmt::skip]
     flags: &[
         FORMAT,
         Flag::text("service", "NAME")
-            .help("Query only nodes that have an instance of this service, whether it is available or not."),
+            .help("Query only nodes that run this service, even if it is out of rotation."),
         Flag::list("where", "KEY=VALUE")
-            .help("Query only nodes whose tag KEY has exactly this value. The value * matches any."),
+            .help("Query only nodes whose tag KEY has exactly this value. Use * for any value."),
         Flag::list("node", "NODE").help("Query only the node with this name."),
         Flag::list("tag", "KEY=REGEXP")
-            .help("Query only nodes whose tag KEY contains a match: role=web also selects role=webhook."),
+            .help("Query only nodes whose tag KEY matches. A partial match is enough, so role=web also \
+                selects role=webhook."),
         Flag::duration("timeout")
-            .help("Wait this long for responses. The default grows with the cluster: 3.2s for up to 9 members, 6.4s \
-                for up to 99 (profile lan)."),
+            .help("Wait this long for responses. The default grows with the cluster. With the lan profile, \
+                it is 3.2s for up to 9 members and 6.4s for up to 99."),
         Flag::switch("no-ack").help("Do not request acknowledgements."),
         Flag::integer("relay-factor")
-            .help("Send a copy of each response through N other members, at most 255, in case a datagram is lost."),
+            .help("Also relay each response through N other members (up to 255), in case a packet is lost."),
         Flag::switch("early")
-            .help("Exit as soon as every queried live member has responded, instead of at the timeout."),
+            .help("Exit as soon as all selected live members have responded, without waiting for the \
+                timeout."),
         Flag::switch("results")
-            .help("Print whether the handler of each node has succeeded, with its output. Exit when all have ended."),
+            .help("Show whether each node's handler succeeded and what it printed, and exit when all have \
+                finished."),
         Flag::integer("at-a-time")
-            .help("Query the nodes in batches of up to N: broken ones first, then in the order of their names. One \
-                member of each service stays in service. A batch starts when the selected members that were in \
-                service before the previous one are in service again. -timeout applies to each batch, and defaults \
-                to 1m. Drained nodes are skipped unless -node names them."),
+            .help("Roll through the nodes in batches of up to N, broken ones first and then by name, \
+                always keeping one member of each service in rotation. Each batch waits until the selected \
+                members that were healthy before the previous batch are healthy again. -timeout then \
+                applies per batch and defaults to 1m. Drained nodes are skipped unless you name them with \
+                -node."),
         Flag::duration("health-timeout")
             .or("2m")
-            .help("Stop -at-a-time if a member is not in service again within this time. With 0, do not wait for \
-                members."),
-        Flag::switch("stop-on-failure").help("Start no further batch of -at-a-time after a node has failed."),
-        Flag::switch("allow-outage").help("Let -at-a-time query the last healthy member of a service."),
+            .help("With -at-a-time, stop if a member is not back in rotation within this time. Use 0 to \
+                skip the wait."),
+        Flag::switch("stop-on-failure").help("With -at-a-time, do not start another batch once a node has \
+            failed."),
+        Flag::switch("allow-outage").help("With -at-a-time, go ahead even on the last healthy member of a \
+            service."),
         Flag::switch("reboot")
-            .help("Make -at-a-time wait until each handler has rebooted its machine or restarted its agent. A \
-                handler that is killed, or whose result is lost, has not failed. Implies -stop-on-failure."),
+            .help("With -at-a-time, wait for each handler to reboot its machine or restart its agent. A \
+                killed handler or a lost result then does not count as a failure. Implies -stop-on-failure."),
         Flag::duration("reboot-timeout")
             .or("10m")
-            .help("Stop -reboot if an agent has not started again within this time after the end of its handler."),
+            .help("With -reboot, stop if an agent is not back this long after its handler finished."),
         PAYLOAD_FILE,
     ],
     document: r#"{"Acks": ["n1", "n2"], "Responses": {"n1": "0.42\n"}}"#,
-    output: "Text output shows each response on arrival, without the line break at its end. The JSON document is \
-        printed at the end of the query. Acknowledgements are in the order of arrival, and `null` if there are none.\n\
-        A query without responses is not an error, unless a filter is invalid.\n\
-        With -results or -at-a-time, each node gets one line when its result arrives. Indented lines below it are \
-        the output of its handler: all of it with -results, and the last 20 lines of a failure with -at-a-time.\n\
-        In JSON, the line has `node`, `status` (ok, failed or skipped), `seconds`, and `response` or `reason`. It has \
-        `exit_code` if the node has reported one, `output` if a failed node has printed any, and `omitted_bytes` if \
-        the output is cut.",
-    failure: "A filter is invalid or too complex, -service or -where matches no member, the query was rejected or \
-        interrupted, or the agent was not reached. With -results or -at-a-time, also if a node has failed or none was \
-        queried. With -at-a-time, also if a member is not in service again, or if the command stops before the \
-        last healthy member of a service.",
+    output: "The text output shows each response as it arrives, without its trailing newline. JSON is \
+        printed when the query ends, with the acknowledgements in order of arrival, or `null` if there \
+        were none. Getting no responses is not an error, unless a filter is invalid.\n\
+        With -results or -at-a-time, you get one line per node, with the handler's output indented below \
+        it. -results shows all of the output, while -at-a-time shows the last 20 lines after a failure.\n\
+        In JSON, each of these lines contains `node`, `status` (ok, failed or skipped), `seconds`, and \
+        either `response` or `reason`. It also includes `exit_code` if the node reported one, `output` if \
+        a failed node printed anything, and `omitted_bytes` if the output was truncated.",
+    failure: "A filter is invalid or too complex, -service or -where matches no member, the query was \
+        rejected or interrupted, or the agent could not be reached. With -results or -at-a-time, the \
+        command also fails if a node failed or none was queried. With -at-a-time, it also fails if a \
+        member does not return to rotation, or if it stops to protect the last healthy member of a service.",
     examples: &[
         ("serf query load", "Query all nodes."),
         ("serf query -where role=web -timeout=2s uptime", "Query the web servers, with a short timeout."),
-        ("serf query -early -node=db-1 load", "Query one node, and exit after its response."),
+        ("serf query -early -node=db-1 load", "Query one node, and exit as soon as it responds."),
         (
             "serf query -results -where role=db -timeout=10m backup",
             "Show the exit code and output of each backup.",
         ),
         (
             "serf query -service=web -at-a-time=2 -stop-on-failure deploy v17",
-            "Deploy to two servers of the service web at a time.",
+            "Roll out v17 to the web servers, two at a time.",
         ),
         ("serf query -service=web -at-a-time=1 -reboot reboot", "Reboot the servers one after another."),
     ],
@@ -120,7 +127,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     // Standard output has only the records of nodes.
     selectors.validate(&agent).await.map_err(Failure::on_stderr)?;
     let result = if let Some(size) = batch_size {
-        let interrupted = "Interrupted. The nodes of the current batch continue; no others are queried.";
+        let interrupted = "Interrupted. The current batch keeps running, but no more nodes will be queried.";
         interruptible(rolling::run(&agent, query, &selectors, size, flags, out), interrupted.into()).await
     } else {
         let interrupted = "Interrupted. The handlers continue.";

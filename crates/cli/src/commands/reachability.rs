@@ -8,16 +8,19 @@ use super::*;
 pub(crate) const COMMAND: Command = Command {
     name: "reachability",
     synopsis: "Test network reachability",
-    about: "Send a query that every live member should acknowledge, and list the members that did not.",
+    about: "Test whether gossip reaches the whole cluster. The command sends a query that every live \
+        member should acknowledge, and lists the ones that did not.",
     flags: &[Flag::switch("verbose").help("Show each acknowledgement and the response times."), FORMAT],
     document: r#"{
   "reachable": false, "members": 3, "live": 2, "acks": ["n1"], "missing": ["n2"], "strangers": [],
   "duplicates": [], "query_seconds": 3.2, "last_ack_seconds": 0.19
 }"#,
-    output: "`missing` lists live members that did not acknowledge. `strangers` lists nodes that acknowledged but are \
-        not live members. `duplicates` lists names that acknowledged more than once, which means that two nodes may \
-        have the same name. The document is the same with -verbose, and is also printed if the test fails.",
-    failure: "A live member did not acknowledge, an acknowledgement was unexpected, or the agent was not reached.",
+    output: "`missing` lists live members that did not acknowledge. `strangers` lists nodes that \
+        acknowledged but are not live members. `duplicates` lists names that acknowledged more than once, \
+        which means that two nodes may have the same name. You get the JSON even if the test fails, and \
+        -verbose does not change it.",
+    failure: "A live member did not acknowledge, an acknowledgement was unexpected, or the agent could not \
+        be reached.",
     examples: &[
         ("serf reachability -verbose", "Show each acknowledgement."),
         (

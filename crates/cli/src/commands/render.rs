@@ -18,12 +18,13 @@ pub(crate) const COMMAND: Command = Command {
     name: "render",
     synopsis: "Keep a file up to date from a template",
     usage: "[options] FILE",
-    about: "Render the Jinja template in FILE from the members, services and shared values of the cluster. Without \
-        -to, print the result. With -to, keep that file up to date until interrupted. For members, the agent may also \
-        be one of HashiCorp's Serf.\n\
-        The file is replaced atomically where possible, and only if it has changed, -needs is met and -check accepts it. It stays as \
-        it is while the agent cannot be reached. SIGHUP makes the command read FILE again. Its failures appear in \
-        `serf doctor`, except with -once.",
+    about: "Generate a file, such as a load balancer's configuration, from the Jinja template in FILE. The \
+        template can use the cluster's members, services and key-value store, or just the members if the \
+        agent is HashiCorp's. The result is printed, unless you pass -to to keep a file up to date until \
+        you stop the command.\n\
+        The file is only replaced when its content has changed, -needs is met and -check accepts it. The \
+        replacement is atomic where possible. While the agent cannot be reached, the file is left alone.\n\
+        Send SIGHUP to reload the template. Failed updates show up in `serf doctor`, unless you use -once.",
     #[rustfmt::skip]
     flags: &[
         Flag::text("to", "PATH").help("Write the result to this file."),
@@ -31,25 +32,28 @@ pub(crate) const COMMAND: Command = Command {
             .help("Keep the old file while fewer than N available members have these tags, as in role=web:2. \
                 With service=NAME, count the instances of that service."),
         Flag::text("check", "SCRIPT")
-            .help("Run this shell command on the new file, whose path is in $SERF_FILE. Keep the old file if it \
-                fails."),
-        Flag::text("then", "SCRIPT").help("Run this shell command after the file has changed. Repeat it if it fails."),
+            .help("Validate the new file with this shell command, and keep the old file if it fails. The \
+                new file's path is in $SERF_FILE."),
+        Flag::text("then", "SCRIPT").help("Run this shell command whenever the file changes. It is retried \
+            if it fails."),
         Flag::duration("wait").or("500ms")
-            .help("Update the file when the cluster has not changed for this long. Up to 500ms, a change of \
-                reachability ends the wait."),
-        Flag::duration("wait-max").or("5s").help("Delay an update for at most this long."),
-        Flag::duration("timeout").or("30s").help("Kill -check and -then after this time."),
+            .help("Wait until the cluster has been quiet for this long before updating. If this is 500ms \
+                or less, a change in a member's reachability skips the wait."),
+        Flag::duration("wait-max").or("5s").help("Never delay an update for longer than this."),
+        Flag::duration("timeout").or("30s").help("Kill the -check and -then commands if they run longer \
+            than this."),
         Flag::switch("once").help("Update the file once and exit."),
-        Flag::switch("dry").help("Print the result and exit. Write no file and run no command."),
+        Flag::switch("dry").help("Print the result and exit, without writing a file or running any commands."),
     ],
     has_trailing_flags: true,
     output: "With -to, the command prints one line for each update. Errors go to standard error.",
-    failure: "The template is invalid, a single update has failed, or the agent was not reached at the start.",
+    failure: "The template is invalid, a one-off update failed, or the agent could not be reached at \
+        startup.",
     examples: &[
         ("serf render haproxy.cfg.j2", "Print the result."),
         (
             "serf render hosts.j2 -to=/etc/hosts.serf -then='pkill -HUP dnsmasq'",
-            "Keep a file up to date, and reload its program.",
+            "Keep a hosts file up to date, and reload dnsmasq when it changes.",
         ),
     ],
     // Standard output may be redirected to the file that a program reads.

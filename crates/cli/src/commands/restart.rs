@@ -19,41 +19,44 @@ const BATCH_MAX: usize = 64;
 pub(crate) const COMMAND: Command = Command {
     name: "restart",
     synopsis: "Restart the agent, or all agents, without an outage",
-    about: "Replace the running agent with the program that is now on its disk, and with its current configuration. \
-        The agent checks both first, and keeps running if one is bad. Its services stay available.\n\
-        The command waits until the new agent is ready, or is not ready for the same reason as the old one. In an event \
-        handler it does not wait for the local agent, because that agent waits for its handlers.\n\
-        With -cluster, the command restarts the agents of all live members in the order of their names, and the local \
-        one last. It stops after the first that rejects the restart or is not ready in time. It also stops if a \
-        restarted member is no longer alive, or if one of the previous batch is no longer ready.\n\
-        It skips failed members, and those with disable_remote_maintenance. It skips HashiCorp's agents, earlier \
-        versions and embedded nodes with a warning.\n\
-        -service, -where and -node imply -cluster. A member must match all of them.",
+    about: "Restart the agent to pick up a new binary or configuration, while its services stay in \
+        rotation. The agent checks the binary and the configuration first, and keeps running if either is \
+        broken.\n\
+        The command waits until the new agent is ready, or is held up by the same problem as the old one. \
+        Inside an event handler it does not wait for the local agent, because that agent is waiting for \
+        the handler.\n\
+        Use -cluster for a rolling restart of all live members, sorted by name with the local one last. It \
+        stops if an agent refuses to restart or is not ready in time, if a restarted member goes down, or \
+        if a member of the previous batch stops being ready.\n\
+        Failed members and members with disable_remote_maintenance are skipped. So are HashiCorp's agents, \
+        older versions and embedded nodes, with a warning.\n\
+        -service, -where and -node imply -cluster. If you combine them, a member must match them all.",
     #[rustfmt::skip]
     flags: &[
         FORMAT,
         Flag::switch("cluster").help("Restart the agents of all live members."),
         Flag::text("service", "NAME")
-            .help("Restart only members that have an instance of this service, whether it is available or not."),
+            .help("Restart only members that run this service, even if it is out of rotation."),
         Flag::list("where", "KEY=VALUE")
-            .help("Restart only members whose tag KEY has exactly this value. The value * matches any."),
+            .help("Restart only members whose tag KEY has exactly this value. Use * for any value."),
         Flag::list("node", "NODE").help("Restart only the member with this name."),
-        Flag::integer("at-a-time").or("1").help("Restart the members of -cluster in batches of N, at most 64."),
+        Flag::integer("at-a-time").or("1").help("With -cluster, restart N members at a time, up to 64."),
         Flag::duration("timeout")
             .or("1m")
             .help("Wait this long for each new agent to be ready, after the old one has accepted the restart."),
     ],
     document: r#"{"status": "ok", "seconds": 0.4, "old_version": "0.1.0", "new_version": "0.2.0"}"#,
-    output: "A terminal shows on standard error what the command waits for. The document has a `note` if the command \
-        has not waited until the agent is ready. In an event handler, it has no `new_version` for the local agent.\n\
-        With -cluster, each member gets one line. In JSON, the line also has `node`. Its `status` is ok, failed, \
-        skipped or not-restarted, and all but the first have a `reason` instead of the versions.",
-    failure: "An agent has rejected or given up the restart, has started its old program again, or was not ready in \
-        time. A restarted member has failed since. A skipped member has disable_remote_maintenance, or -node names it. \
-        No agent was restarted, the member list is not complete, the command was interrupted, or the agent was not \
-        reached.",
+    output: "On a terminal, progress goes to standard error. The JSON includes a `note` if the command did \
+        not wait for the agent to be ready. Inside an event handler, it leaves out the local agent's \
+        `new_version`.\n\
+        With -cluster, you get one line per member, which in JSON also includes `node`. The `status` is \
+        ok, failed, skipped or not-restarted. Unless it is ok, a `reason` replaces the versions.",
+    failure: "An agent refused or abandoned the restart, fell back to its old binary, was not ready in \
+        time, or failed afterwards. The command also fails if it skipped a member that you named with \
+        -node or that has disable_remote_maintenance, if it restarted nothing or was interrupted, or if \
+        the agent could not be reached or has an incomplete member list.",
     examples: &[
-        ("serf restart", "Restart the agent of this machine after an upgrade."),
+        ("serf restart", "Restart this machine's agent after an upgrade."),
         ("serf restart -cluster", "Restart all agents, one after another."),
         (
             "serf restart -where role=web -at-a-time=2",
@@ -70,7 +73,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         return Err("Error: `serf restart` takes no argument; select another member with -node=NAME".into());
     }
     if flags.duration("timeout").as_nanos() <= 0 {
-        return Err("Error: -timeout must be positive; set the time in which an agent must be ready".into());
+        return Err(
+            "Error: -timeout must be positive; set it to how long an agent may take to be ready".into()
+        );
     }
 
     let selection = Selection::of(flags)?;
@@ -78,14 +83,14 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         if flags.given("at-a-time").is_some() {
             return Err("Error: -at-a-time needs -cluster".into());
         }
-        let interrupted = "Interrupted. A restart that the agent has received continues.";
+        let interrupted = "Interrupted. If the agent already received the request, it will still restart.";
         return interruptible(restart_local(flags, out), interrupted.into()).await;
     }
 
     let Ok(size @ 1..=BATCH_MAX) = usize::try_from(flags.integer("at-a-time")) else {
         return Err(format!("Error: -at-a-time must be between 1 and {BATCH_MAX}").into());
     };
-    let interrupted = "Interrupted. The agents of the current batch continue; no others are restarted.";
+    let interrupted = "Interrupted. The current batch will still restart, but no other agents will.";
     let result = interruptible(cluster::run(&selection, size, flags, out), interrupted.into()).await;
     // Standard output has only the records of members.
     result.map_err(Failure::on_stderr)

@@ -8,12 +8,13 @@ pub(crate) const COMMAND: Command = Command {
     name: "rtt",
     synopsis: "Estimates network round trip time between nodes",
     usage: "[options] NODE [NODE]",
-    about: "Estimate the round trip time between two nodes from their network coordinates, without sending them \
-        anything. With one name, the other node is the agent's own. Use the names that `serf members` shows.",
+    about: "Estimate the round trip time between two nodes from their network coordinates, without sending \
+        them anything. If you name only one node, the estimate is from this one. Use the names that `serf \
+        members` shows.",
     flags: &[FORMAT],
     document: r#"{"node": "web-1", "other": "db-1", "rtt_ms": 0.428}"#,
     output: "`rtt_ms` is in milliseconds.",
-    failure: "A node is unknown or has no coordinate, or the agent was not reached.",
+    failure: "A node is unknown or has no coordinate, or the agent could not be reached.",
     examples: &[("serf rtt web-1 db-1", "Estimate the round trip time between two nodes.")],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN

@@ -21,19 +21,18 @@ use crate::table::for_people;
 pub(crate) const COMMAND: Command = Command {
     name: "simulate",
     synopsis: "Predict the behaviour of a cluster by simulating it",
-    about: "Predict how a cluster behaves: how fast it detects a failure, how fast an event reaches all members, how \
-        much a node sends at rest, and how often a live member is reported as failed. The clusters are simulated in \
-        this process, so the command needs no running agent and sends nothing.\n\
-        The nodes use the settings of a profile or of an agent's configuration. A configuration contributes its \
-        profile, the object gossip, tags, compression, coordinates, and whether encryption is on. Addresses, handlers \
-        and state files are ignored.\n\
-        Each run simulates a cluster in which all nodes know each other: first at rest, then with an event of 32 \
-        bytes, then with the power loss of one node. The same seed and flags give the same results and the same \
-        digest.\n\
-        With -sites, each node has the setting site. Each run then also cuts the link to the last site of a second \
-        cluster, and connects it again when all nodes have detected the cut.\n\
-        Memory use grows with the square of the number of nodes. For each concurrent run, the command estimates \
-        0.15 GB for 1000, 3 GB for 5000, and 11 GB for 10000. Ctrl-C ends the command immediately.",
+    about: "Find out how a cluster would behave before you build it: how quickly it detects a failure, how \
+        quickly an event spreads, how much traffic an idle node sends, and how often a healthy member is \
+        reported as failed. Everything runs inside this process, so you need no agent and no network.\n\
+        The nodes use a timing profile or your agent's configuration. From a configuration, they take the \
+        profile, the gossip settings, tags, compression, coordinates and whether encryption is on. \
+        Addresses, handlers and state files are ignored.\n\
+        Each run starts with a fully joined cluster, watches it at rest, sends a 32-byte event, and then \
+        cuts the power to one node. The same seed and flags always give the same results and digest.\n\
+        With -sites, each run also simulates a partition in a second cluster. It cuts the link to the last \
+        site, and restores it once all nodes have noticed.\n\
+        Memory use grows with the square of the number of nodes. For each concurrent run, expect about \
+        0.15 GB for 1000 nodes, 3 GB for 5000, and 11 GB for 10000. You can press Ctrl-C at any time.",
     #[rustfmt::skip]
     flags: &[
         Flag::integer("nodes").or("100").help("Simulate this many nodes, 2 to 20000."),
@@ -43,24 +42,26 @@ pub(crate) const COMMAND: Command = Command {
         CONFIG_FLAGS[1],
         Flag::text("loss", "SHARE").or("0").help("Drop this share of packets, such as 0.1 or 10%; at most 0.9."),
         Flag::duration("latency")
-            .help("Delay each packet by at least this time. Default: 300us; 40ms with the profile wan, 30us with \
-                local."),
+            .help("Delay each packet by at least this time. The default is 300us, or 40ms with the wan \
+                profile and 30us with local."),
         Flag::duration("jitter")
-            .help("Add a random delay of up to this time to each packet. Default: 200us; 20ms with the profile wan, \
-                20us with local."),
+            .help("Add a random delay of up to this time to each packet. The default is 200us, or 20ms \
+                with the wan profile and 20us with local."),
         Flag::text("sites", "SIZES")
-            .help("Simulate sites with these numbers of nodes, such as 36,4, instead of -nodes. Then -latency and \
-                -loss apply within a site."),
+            .help("Simulate sites of these sizes, such as 36,4, instead of using -nodes. -latency and \
+                -loss then apply within each site."),
         Flag::duration("site-latency").or("40ms")
             .help("Delay each packet between sites by at least this time, which is half of the round trip."),
         Flag::text("site-loss", "SHARE")
-            .help("Drop this share of the packets between sites; at most 0.9. Default: that of -loss."),
-        Flag::duration("rest").or("1m").help("Observe each cluster at rest for this time, 1s to 24h."),
+            .help("Drop this share of the packets between sites, up to 0.9. Default: the same as -loss."),
+        Flag::duration("rest").or("1m").help("Watch each cluster at rest for this long, from 1s to 24h."),
         Flag::integer("runs")
-            .help("Simulate this many clusters, up to 1000. Default: as many as have 10000 nodes together, 1 to 20."),
+            .help("Simulate this many clusters, up to 1000. The default is between 1 and 20, aiming for \
+                10000 nodes in total."),
         Flag::integer("seed").or("1").help("Use this seed for the first run. Each further run adds 1."),
         Flag::integer("jobs")
-            .help("Run this many simulations concurrently, up to 256. Default: limited by processors and free memory."),
+            .help("Run this many simulations at once, up to 256. The default depends on your CPUs and free \
+                memory."),
         Flag::text("svg", "PATH").help("Also write a plot of the times to this file, as SVG."),
         Flag::switch("force").help("Start even if there seems to be too little memory."),
         FORMAT,
@@ -88,23 +89,25 @@ pub(crate) const COMMAND: Command = Command {
   },
   "digest": "dbd5969b14cdf117"
 }"#,
-    output: "crash and event: seconds until the first, half, 99 % (p99) and all other members detected the failure or \
-        received the event, as mean, minimum and maximum of all runs. A value is null if a run timed out: after 10 \
-        minutes for an event, and after 5 minutes or twice the longest suspicion for a crash. Event handlers receive \
-        member events later, because agents collect them (coalesce_period, quiescent_period).\n\
-        rest: what each node sends per second; it receives the same amount. Bytes include the headers of IPv4, UDP and \
-        TCP, but not those of the link. At each interval, a node also exchanges the full member list with one other \
-        node: push_pull_bytes are both directions together. Simulated names and addresses are similar and compress \
-        well, so expect larger push/pulls in a real cluster.\n\
-        failed_probes: unanswered probes, each of which starts a suspicion. false_failure_reports: how often a node \
-        reported a live member as failed. members_reported_failed: the number of these members. All three are sums \
-        over all runs.\n\
-        With -sites, the document has the object sites, with sizes, latency_seconds, loss, cut and recovery. cut: \
-        seconds until the nodes have taken all members behind the cut out of service, in the form of crash. recovery: \
-        seconds from the return of the link until they have them all in service again. With sites, each time limit is \
-        10 minutes.\n\
-        The document also has these deprecated keys: least, most, probe_bytes_per_second, state_bytes_per_second, \
-        state_exchange_bytes, state_exchange_interval_seconds, told_failed and members_told_failed.",
+    output: "`crash` and `event` show how many seconds it took for the first, half, 99 % (p99) and all of \
+        the other members to detect the failure or receive the event. You get the mean, minimum and \
+        maximum over all runs, or null if a run timed out. An event times out after 10 minutes, and a \
+        crash after 5 minutes or twice the longest suspicion. Event handlers hear about members a little \
+        later, because agents batch those events (see coalesce_period and quiescent_period).\n\
+        `rest` shows what each idle node sends, and therefore also receives, per second. The bytes include \
+        IPv4, UDP and TCP headers, but not link-layer headers. Each node also swaps its full member list \
+        with a peer at intervals, and `push_pull_bytes` counts both directions of that. Expect more in a \
+        real cluster, because simulated names and addresses compress unusually well.\n\
+        `failed_probes` counts unanswered probes, each of which makes a member suspect. \
+        `false_failure_reports` counts how often a live member was reported as failed, and \
+        `members_reported_failed` how many members that happened to. All three are totals over all runs.\n\
+        With -sites, the JSON includes a `sites` object with `sizes`, `latency_seconds`, `loss`, `cut` and \
+        `recovery`. `cut` shows how long the nodes took to take everyone behind the broken link out of \
+        rotation, in the same form as `crash`. `recovery` shows how long they took to put them back once \
+        the link returned. With sites, every timeout is 10 minutes.\n\
+        The JSON also contains these deprecated keys: least, most, probe_bytes_per_second, \
+        state_bytes_per_second, state_exchange_bytes, state_exchange_interval_seconds, told_failed and \
+        members_told_failed.",
     failure: "The configuration or a flag is invalid, there is too little memory, or the plot cannot be written.",
     examples: &[
         ("serf simulate -nodes=1000 -loss=5%", "Predict the behaviour of a larger cluster."),

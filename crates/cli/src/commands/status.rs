@@ -11,10 +11,11 @@ use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "status",
-    synopsis: "Show the state of the cluster at one look",
-    about: "Show the members, the services that lack instances, whether this agent's values agree with those of its \
-        peers, and the findings of `serf doctor -health`.\n\
-        It is the view of one agent. The probes of the doctor take some seconds if a member does not answer.",
+    synopsis: "Show the health of the cluster at a glance",
+    about: "Start here to find out whether anything is wrong. You get a summary of the members, any \
+        services that are missing instances, whether the key-value store is in sync, and the findings of \
+        `serf doctor -health`.\n\
+        This is one agent's view of the cluster. It can take a few seconds if a member does not answer.",
     flags: &[FORMAT],
     document: r#"{
   "healthy": true, "node": "web-1", "problems": [], "not_examined": {},
@@ -23,14 +24,18 @@ pub(crate) const COMMAND: Command = Command {
   "values": {"state": "confirmed", "agree": true, "keys": 4, "problems": []},
   "doctor": {"healthy": true, "examined": 2, "skipped": 0, "findings": []}
 }"#,
-    output: "`problems` names the parts that have one. `short` has the objects of `serf services`.\n\
-        A part that the agent does not have, or that the token does not allow, is not examined and does not change \
-        the exit code. `not_examined` has the reason. The probes need 'rpc_auth'.",
-    failure: "The state is unknown: the agent was not reached, or does not respond.",
+    output: "In JSON, `problems` lists the sections that found something wrong. `short` lists the services \
+        that are missing instances, in the format of `serf services`.\n\
+        If the agent does not support a section or your token does not allow it, the section is skipped \
+        without affecting the exit code, and `not_examined` says why. The network probes need 'rpc_auth' \
+        rather than a limited token.",
+    failure: "The health of the cluster is unknown, because the agent could not be reached or did not \
+        respond.",
     other_codes: &[(
         PROBLEM,
-        "A member is absent, failed or unreachable, a check fails, a service has no available instance, the values have a \
-         problem, or a probe has found a fault. A drain and a member that has left are no problem.",
+        "A member is absent, failed or unreachable, a health check is failing, a service has no available \
+         instance, the key-value store has a problem, or a probe found one. Drains and members that have \
+         left do not count.",
     )],
     examples: &[
         ("serf status", "See whether all is well."),
@@ -46,7 +51,7 @@ const PROBLEM: u8 = 2;
 const NAMED_MAX: usize = 10;
 /// The width of the column of labels.
 const LABEL_WIDTH: usize = 10;
-const UNSUPPORTED: &str = "the agent is one of HashiCorp's Serf, or an earlier Serfdom";
+const UNSUPPORTED: &str = "the agent is HashiCorp's Serf or an earlier Serfdom";
 
 /// The result for one subject.
 #[derive(Default)]
@@ -214,7 +219,7 @@ async fn doctor_part(agent: &Client, flags: &Flags) -> Result<Part> {
     let (mut report, omission) = match doctor::examine_with_agent(flags, "").await {
         Ok(report) => (report, None),
         Err(Failure::Message(error)) if error.contains("Permission denied") => {
-            (DoctorResponse::default(), Some("the probes of the network need 'rpc_auth'".to_owned()))
+            (DoctorResponse::default(), Some("the network probes need 'rpc_auth'".to_owned()))
         }
         Err(failure) => return Err(failure),
     };

@@ -6,8 +6,8 @@ pub(crate) const COMMAND: Command = Command {
     name: "tags",
     synopsis: "Modify tags of a running Serf agent",
     usage: "[options] ...",
-    about: "Set and remove tags of the agent's node. All members receive the change. A tag that is both set and \
-        deleted is set.",
+    about: "Set or remove tags on this node while the agent is running. The change is gossiped to all \
+        members. If you both set and delete the same tag, it ends up set.",
     flags: &[
         Flag::list("set", "KEY=VALUE").help("Set a tag."),
         Flag::list("delete", "KEY").help("Remove a tag."),
@@ -15,7 +15,7 @@ pub(crate) const COMMAND: Command = Command {
     ],
     document: r#"{"set": {"role": "web"}, "deleted": ["spare"]}"#,
     output: "Deleting a tag that does not exist is not an error.",
-    failure: "The tags together are too long, or the agent was not reached.",
+    failure: "The node's tags would be too long, or the agent could not be reached.",
     examples: &[("serf tags -set role=web -delete spare", "Set one tag and remove another.")],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
