@@ -28,9 +28,11 @@ pub(crate) enum InvalidCheck {
     KindOfNode,
     #[error("set exactly one of 'http', 'tcp', 'grpc', 'run' and 'ttl'")]
     KindOfService,
-    #[error("only a check of a service can have 'ttl' or 'remove_after'; move it into 'services'")]
+    #[error("only a service's check can have 'ttl' or 'remove_after'; move it into 'services'")]
     KeyOfService,
-    #[error("protocol 2 has no tags for its result; remove 'protocol'")]
+    #[error(
+        "health checks report their results in tags, which protocol 2 does not support; remove 'protocol'"
+    )]
     OldProtocol,
     #[error("'tcp' is {address:?}: {source}; write HOST:PORT")]
     Address { address: String, source: InvalidAddress },

@@ -204,7 +204,7 @@ pub(super) fn describe(error: &io::Error, dialect: Dialect, protocol: Protocol) 
 
     let text = match webpki_error(error) {
         Some(webpki::Error::CaUsedAsEndEntity) => {
-            "the certificate is self-signed, or that of an authority".to_owned()
+            "the certificate is self-signed, or is a CA certificate".to_owned()
         }
         Some(cause) => format!("invalid peer certificate: {cause}"),
         // The names in a certificate are the server's text.
@@ -221,7 +221,8 @@ fn remedy(error: &Error, dialect: Dialect, protocol: Protocol) -> Option<String>
         Dialect::Native => ("'tls_ca_file'", "'tls_skip_verify'", "'server_name'", "'run'"),
         Dialect::Consul => ("the agent's SSL_CERT_FILE", "'TLSSkipVerify'", "'TLSServerName'", "'Args'"),
     };
-    let untrusted = format!("set {authorities} to the certificate of its authority, or set {skip_verify}");
+    let untrusted =
+        format!("set {authorities} to the certificate of the CA that issued it, or set {skip_verify}");
 
     match webpki_error(error) {
         Some(webpki::Error::CaUsedAsEndEntity) => return Some(untrusted),
@@ -234,14 +235,14 @@ fn remedy(error: &Error, dialect: Dialect, protocol: Protocol) -> Option<String>
     Some(match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => untrusted,
         Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }) => {
-            format!("set {server_name} to a name of the certificate")
+            format!("set {server_name} to a name that the certificate covers")
         }
         Error::InvalidMessage(_) if protocol == Protocol::Http1 => {
             "if the server speaks plain HTTP, write http://".to_owned()
         }
         Error::InvalidMessage(_) => "if the server has no TLS, turn it off in the check".to_owned(),
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
-            format!("a check has no client certificate, so use {command} with curl")
+            format!("checks cannot send a client certificate, so use {command} with curl")
         }
         Error::AlertReceived(AlertDescription::UnrecognisedName | AlertDescription::InternalError) => {
             format!("if the server selects its certificate by name, set {server_name}")
@@ -249,8 +250,9 @@ fn remedy(error: &Error, dialect: Dialect, protocol: Protocol) -> Option<String>
         Error::AlertReceived(AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure)
         | Error::PeerIncompatible(_) => {
             format!(
-                "a check needs TLS 1.3, or 1.2 with ECDHE and AES-GCM or ChaCha20, takes P-521 only in a certificate \
-                 with {skip_verify}, and has no client certificate; for other servers, use {command} with curl"
+                "a check needs TLS 1.3, or 1.2 with ECDHE and AES-GCM or ChaCha20. It only accepts a P-521 \
+                 certificate with {skip_verify}, and cannot send a client certificate. For other servers, \
+                 use {command} with curl"
             )
         }
         _ => return None,

@@ -611,7 +611,7 @@ fn invalid_service_is_rejected_with_its_line() {
         (with("port", json!(70000)), "'port' is 70000; set a number"),
         (with("port", json!("80")), "'port' is \"80\"; set a number from 1 to 65535, without quotes"),
         (json!({"name": "web"}), "missing field `port`"),
-        (with("name", json!("my.web")), "'name' is 'my.web', which DNS cannot hold"),
+        (with("name", json!("my.web")), "'name' is 'my.web', which is not valid in DNS"),
         (with("id", json!("db")), "the service at a.json:1:15 has the ID 'db' too"),
         (with("weight", json!(-1)), "'weight' is -1"),
         (with("address", json!("db.example")), "'address' is \"db.example\"; set an IP address"),
@@ -656,7 +656,7 @@ fn check_of_the_node_needs_a_name_and_has_no_ttl() {
     assert!(first_line(r#"{"checks": [{"tcp": "a:1"}]}"#).contains("'name' is \"\""));
     for check in [json!({"name": "a", "ttl": "1s"}), json!({"name": "a", "tcp": "a:1", "remove_after": "1s"})]
     {
-        assert!(first_line(&json!({"checks": [check]}).to_string()).contains("only a check of a service"));
+        assert!(first_line(&json!({"checks": [check]}).to_string()).contains("only a service's check"));
     }
 }
 

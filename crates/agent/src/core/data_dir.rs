@@ -52,7 +52,7 @@ pub fn check_data_dir(loaded: &mut Loaded) {
         }
         Err(error) => {
             let effect =
-                "the agent will keep the file aside, and start without the services that it has lost";
+                "the agent will keep the file aside, and start without the services that it could not read";
             loaded.report(Kind::Warning, KEY, error, effect);
         }
     }

@@ -23,7 +23,9 @@ pub(crate) enum NoChoice {
     NoCandidate(Selector),
     #[error("the chosen member '{0}' does not answer; find out whether it has run the job")]
     Unreachable(String),
-    #[error("this member is chosen, but has no majority: {0}; `serf status` names the missing members")]
+    #[error(
+        "this member was chosen, but cannot reach a majority: {0}; `serf status` names the missing members"
+    )]
     NoMajority(#[from] NoMajority),
 }
 

@@ -9,12 +9,10 @@ pub(crate) type Request = oneshot::Sender<Result<(), ReloadFailure>>;
 
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(crate) enum ReloadFailure {
-    #[error("this agent is part of another program, which reloads it itself")]
+    #[error("this agent is embedded in another program, so reload it through that program")]
     Unsupported,
     /// It omits the error, which may quote a file that the client cannot read.
-    #[error(
-        "the configuration has an error; the agent's output names it, and so does 'serf agent -check-config'"
-    )]
+    #[error("the configuration has an error; see the agent's output, or run 'serf agent -check-config'")]
     Invalid,
     #[error("the agent is shutting down")]
     ShuttingDown,

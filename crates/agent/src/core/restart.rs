@@ -11,7 +11,7 @@ pub(crate) enum RestartError {
         "the agent runs on Windows or inside another program, and cannot replace itself: stop it, and start it again"
     )]
     Unsupported,
-    #[error("a restart is already under way: wait for its end")]
+    #[error("a restart is already under way: wait for it to finish")]
     UnderWay,
     #[error("{0}")]
     Rejected(String),

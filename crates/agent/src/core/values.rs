@@ -20,8 +20,8 @@ use super::Core;
 use crate::config::Config;
 use crate::support::text::logged_name;
 
-const NO_DATA_DIR: &str = "this agent keeps the shared values only in memory, so an outage of all nodes loses them; \
-    set data_dir or -data-dir";
+const NO_DATA_DIR: &str = "this agent keeps the shared values only in memory, so they will be lost if all \
+    nodes go down together; set data_dir or -data-dir";
 
 /// Maximum wait for the copies of all values. A restored backup can have 64 MiB.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);

@@ -81,7 +81,8 @@ impl History {
     /// Writes the latest entries before the process ends. Does nothing unless [`Self::persist`] has begun.
     pub(crate) async fn flush(&self) {
         if self.0.writer.is_some() && timeout(FLUSH_WAIT_MAX, self.clone().write()).await.is_err() {
-            log::warn!(target: "agent", "the latest entries of the history are not stored after {FLUSH_WAIT_MAX:?}");
+            log::warn!(target: "agent", "the latest history entries have still not been saved after \
+                {FLUSH_WAIT_MAX:?}");
         }
     }
 

@@ -10,8 +10,8 @@ use crate::support::text::{list, logged_name};
 pub(crate) const UNCONFIRMED_KEY: &str = "values_unconfirmed";
 
 /// The commands that end the wait.
-pub(crate) const WAYS_OUT: &str = "start the members that are down, remove lost ones with `serf force-leave NAME`, \
-    or take this node's values with `serf kv accept`";
+pub(crate) const WAYS_OUT: &str = "start the members that are down, remove lost ones with `serf \
+    force-leave NAME`, or continue with this node's values with `serf kv accept`";
 
 /// The node has not caught up with the values of its cluster. The text names what it waits for, and the ways out.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -100,8 +100,8 @@ pub(crate) enum Strictness {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidService {
     #[error(
-        "'name' is '{}', which DNS cannot hold; use 1 to {LABEL_MAX} letters, digits, '-' and '_', and begin and end \
-         with a letter or a digit",
+        "'name' is '{}', which is not valid in DNS; use 1 to {LABEL_MAX} letters, digits, '-' and '_', and \
+         begin and end with a letter or a digit",
         logged_name(.0.as_bytes())
     )]
     Name(String),
@@ -112,7 +112,7 @@ pub(crate) enum InvalidService {
     Id(String),
     #[error("'port' is 0; set a number from 1 to 65535")]
     Port,
-    #[error("'weight' is 0; set a number from 1 to 65535, and use `serf services weight` for 0")]
+    #[error("'weight' is 0; set a number from 1 to 65535, or use `serf services weight` to set 0 at runtime")]
     Weight,
     #[error("'address' is {0}, which no client can reach; set the IP address of the service, or remove it")]
     Address(IpAddr),

@@ -32,7 +32,7 @@ pub(super) async fn report(core: Arc<Core>) {
     match readiness {
         Ok(()) => {}
         Err(NotReady::Stopping) => return,
-        Err(reason) => log::warn!(target: "agent", "reporting the start as done, although {reason}"),
+        Err(reason) => log::warn!(target: "agent", "reporting startup as complete, although {reason}"),
     }
 
     let (note, notes) = watch::channel(note_of(readiness));

@@ -48,7 +48,7 @@ impl Reloader {
     pub(super) async fn request(&mut self) {
         systemd::reloading().await;
         if self.reading.is_some() {
-            console::print(Warn, "The configuration is still being read. It is read again afterwards");
+            console::print(Warn, "The configuration is still being read. It will be read again afterwards");
             self.is_requested_again = true;
         } else {
             self.start_reading();

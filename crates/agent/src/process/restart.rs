@@ -86,7 +86,7 @@ impl Successor {
             |path: &&PathBuf| path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
         if let Some(path) = self.sources.files.iter().find(is_stream) {
             return Err(Objection::NeedsStop(format!(
-                "{} is no file, and cannot be read again",
+                "{} is not a regular file, so it cannot be read again",
                 path.display()
             )));
         }

@@ -101,13 +101,13 @@ impl Place {
         ];
         if let Some((what, _)) = changes.into_iter().find(|(_, has_changed)| *has_changed) {
             return Err(Objection::NeedsStop(format!(
-                "the {what} has changed, so peers would lose this member"
+                "the {what} has changed, so peers would lose contact with this member"
             )));
         }
 
         if keys.is_some_and(|keys| !self.stays_readable(next, keys)) {
             let reason =
-                "the new keys would cut this member off, and only `serf keys` changes those of a cluster";
+                "the new keys would cut this member off, and only `serf keys` can change a cluster's keys";
             return Err(Objection::NeedsStop(reason.to_owned()));
         }
 
@@ -118,7 +118,7 @@ impl Place {
         };
         if let Some(address) = next.tcp.iter().find(widens) {
             return Err(Objection::NeedsStop(format!(
-                "{address} cannot be tested while this agent has its port"
+                "{address} cannot be tested while this agent is using the same port"
             )));
         }
 

@@ -92,7 +92,7 @@ fn print_on_one_line(out: &mut Output<'_>, _: &mut State<'_, '_>, value: &Value)
         let remedy = if has_control_character(text.trim()) {
             "correct it, or allow it with the filter 'multiline'"
         } else {
-            "correct it, or remove that with the filter 'trim'"
+            "correct it, or strip it with the filter 'trim'"
         };
         let text = logged_name(text.as_bytes());
         let message = format!("the value '{text}' has a line break or control character; {remedy}");

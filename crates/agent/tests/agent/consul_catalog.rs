@@ -55,7 +55,7 @@ fn wrong_request_gets_a_sentence() {
         ("GET /v1/health/service/web?passing=maybe", 400, "'passing' is 'maybe'"),
         ("GET /v1/catalog/service/none?filter=a==1", 400, "position 1: unknown selector 'a'"),
         ("GET /v1/catalog/nodes?ns=a", 400, "'ns' is 'a'"),
-        ("GET /v1/catalog/nodes?stale&consistent", 400, "exclude each other"),
+        ("GET /v1/catalog/nodes?stale&consistent", 400, "cannot be used together"),
         ("GET /v1/catalog/nodes?dc=dc1", 500, "only 'east'"),
         ("GET /v1/health/service/", 400, "incomplete"),
         ("GET /v1/none", 404, "has no route /v1/none"),

@@ -32,7 +32,10 @@ fn error_of_a_parameter_has_its_name_and_the_remedy() {
             r#"the parameter 'flags' is "99999999999999999999"; give a smaller number"#,
         ),
         ("GET /v1/kv/%ff", "the path is not UTF-8 after percent-decoding; write % as %25"),
-        ("PUT /v1/kv/a?full_key=b", "the path and 'full_key' both have a key; use the path /v1/kv/-"),
+        (
+            "PUT /v1/kv/a?full_key=b",
+            "the path and 'full_key' both name a key; with 'full_key', use the path /v1/kv/-",
+        ),
         ("GET /v1/kv-changes?key=a&prefix=a", "give 'key' or 'prefix', not both"),
         (
             "GET /v1/events?type=user,kv:flags/",

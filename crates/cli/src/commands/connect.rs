@@ -83,8 +83,8 @@ pub(super) async fn dial(flags: &Flags) -> Result<Result<Client, Error>> {
     if IS_AMBIGUOUS.load(Relaxed) {
         let (socket, port) = (agent_address(flags), flags.text("rpc-addr"));
         return Err(format!(
-            "Error: two agents may run on this machine; name one with -rpc-addr or SERF_RPC_ADDR: {socket}, or \
-             {port}, which belongs to another user"
+            "Error: two agents may be running on this machine; choose one with -rpc-addr or SERF_RPC_ADDR: \
+             {socket}, or {port}, which belongs to another user"
         )
         .into());
     }

@@ -28,7 +28,9 @@ pub(super) fn name_and_payload(flags: &Flags, what: &str, missing: &str) -> Resu
         ([name], None) => (name, Vec::new()),
         ([name], Some(path)) => (name, read_file_or_stdin("payload", path, PAYLOAD_MAX)?),
         ([name, payload], None) => (name, payload.as_bytes().to_vec()),
-        ([_, _], Some(_)) => return usage("A payload is an argument or -payload-file, not both."),
+        ([_, _], Some(_)) => {
+            return usage("Pass the payload as an argument or with -payload-file, not both.");
+        }
         _ => return usage("Too many command line arguments. Only a name and payload must be specified."),
     };
     // Empty names are valid, but usually come from an unset variable in a script.

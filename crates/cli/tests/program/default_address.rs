@@ -137,7 +137,7 @@ fn error_names_the_flag_or_the_missing_permission() {
         "set -rpc-addr or SERF_RPC_ADDR.\n",
         "\nError connecting to Serf agent: dial tcp 127.0.0.1:7373: connect: connection refused\n",
         "dial unix /run/serf/rpc.sock: connect: permission denied (only root and",
-        "no-agent: unix:/run/serf/rpc.sock: This user has no permission",
+        "no-agent: unix:/run/serf/rpc.sock: You do not have permission",
     ] {
         assert!(output.contains(text), "{text}: {output}");
     }

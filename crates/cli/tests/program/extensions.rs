@@ -51,7 +51,7 @@ fn payload_is_read_from_file_or_stdin() {
             (&["-payload-file=/dev/zero", "x"], "'/dev/zero': it is longer than 1048576 bytes\n(1)"),
             (
                 &["-payload-file=-", "x", "y"],
-                "A payload is an argument or -payload-file, not both.\n\nUsage: ",
+                "Pass the payload as an argument or with -payload-file, not both.\n\nUsage: ",
             ),
         ] {
             let output = output_and_code(&run("127.0.0.1:0", command, args));

@@ -201,7 +201,7 @@ fn force_leave_of_a_running_member_warns_and_names_the_exclusion() {
     let out = a.cli("force-leave", &["b"]);
     let warning = String::from_utf8_lossy(&out.stderr);
     assert!(
-        warning.contains("still runs") && warning.contains("`serf keys -rotate -exclude=b`"),
+        warning.contains("is still running") && warning.contains("`serf keys -rotate -exclude=b`"),
         "{warning}"
     );
     assert_eq!(output_and_code(&out), "(0)");

@@ -79,9 +79,9 @@ fn wait_for(agent: &Host, file: &str, end: &str) {
 fn values_keep_their_bytes_and_reach_other_members() {
     let [a, b] = ["a", "b"].map(|name| InProcess::start(name, json!({})));
     let first = run(&a, &["put", "text", "a\\n\tb\n\u{1b}"]);
-    assert!(text(&first.stderr).contains("an outage of all nodes loses them; set data_dir"));
+    assert!(text(&first.stderr).contains("if all nodes go down together; set data_dir"));
     assert!(run(&a, &["put", "number", "-5"]).stderr.is_empty(), "only the first write warns");
-    assert_eq!(a.log().matches("an outage of all nodes").count(), 1);
+    assert_eq!(a.log().matches("if all nodes go down").count(), 1);
     kv(&a, &["put", "--", "-dash", "-"]);
     assert_fails(&a, &["put", "-copies=2", "k", "v"], "needs 2 copies, but only 1 members");
 
@@ -152,7 +152,7 @@ fn bad_input_is_explained_on_standard_error_and_changes_nothing() {
     }
     for list in [r#"[{"key": "k", "value": "true"}]"#, r#"[{"key": "k", "flags": 0, "value": "on"}]"#] {
         agent.write("list.json", list);
-        assert_fails(&agent, &["import", "list.json"], "export of Consul");
+        assert_fails(&agent, &["import", "list.json"], "Consul export");
     }
 
     assert_eq!(kv(&agent, &["list"]), "k\tv\n");
@@ -232,7 +232,9 @@ fn agent_that_has_not_caught_up_gives_errors_instead_of_empty_answers() {
         assert_eq!(http::get(&address, url).status, 503);
     }
     let _watch = Watch::start(&agent, &[]);
-    until("the watch warns", || agent.read("errors").contains("the values follow when it has").then_some(()));
+    until("the watch warns", || {
+        agent.read("errors").contains("the values will appear once it has").then_some(())
+    });
 
     let seed = InProcess::start("seed", json!({"bind": seed_address}));
     kv(&seed, &["put", "k", "v"]);
@@ -252,7 +254,11 @@ fn hashicorps_agent_gives_one_sentence_for_each_verb() {
         ["put k v", "get k", "delete k", "delete -all", "list", "watch", "export", "import values.json"]
     {
         let arguments: Vec<_> = line.split(' ').collect();
-        assert_fails(&agent, &arguments, "Error: the agent has no services and shared values; upgrade it");
+        assert_fails(
+            &agent,
+            &arguments,
+            "Error: the agent does not support services or shared values; upgrade it",
+        );
     }
 }
 
@@ -308,7 +314,11 @@ fn script_that_writes_a_value_with_the_line_break_of_echo_gets_a_warning() {
 
             let errors = String::from_utf8_lossy(&output.stderr);
             assert!(output.status.success(), "{errors}");
-            assert_eq!(errors.contains("stops each template"), has_warning, "{value:?} from {source:?}");
+            assert_eq!(
+                errors.contains("without `| trim` will fail"),
+                has_warning,
+                "{value:?} from {source:?}"
+            );
         }
     }
 }

@@ -63,7 +63,7 @@ fn half_of_a_cluster_runs_nothing_and_reports_it() {
     // The job runs neither before nor after the failures are detected.
     until("the chosen member lists too few", || {
         let output = once(&agents[0], &["-where=n=0"]);
-        assert_error(&output, 1, "has no majority");
+        assert_error(&output, 1, "cannot reach a majority");
         String::from_utf8_lossy(&output.stderr).contains("are alive: found 2, need 3").then_some(())
     });
 }

@@ -232,7 +232,7 @@ fn cluster_restart_skips_embedded_agents_and_those_without_remote_maintenance() 
         "[3/4] d skipped: ",
         "[4/4] a skipped: ",
         "0 ok, 0 failed, 4 skipped, 0 not restarted",
-        "Warning: these live members keep their old agent: b, d, a; ",
+        "Warning: these members are still running their old agent: b, d, a; ",
         "Error: no agent was restarted",
     ];
     assert!(!is_success && text.lines().count() == starts.len(), "{text}");
@@ -284,8 +284,7 @@ fn cluster_restart_stops_at_a_rejection() {
 fn member_without_remote_maintenance_is_skipped_and_fails_the_command() {
     let text = Cluster { error_of_b: Some("disabled"), ..Cluster::default() }.restart(&["-cluster"]);
 
-    let end =
-        "3 ok, 0 failed, 1 skipped, 0 not restarted\n(1)Error: these members accept no remote restart: b; ";
+    let end = "3 ok, 0 failed, 1 skipped, 0 not restarted\n(1)Error: these members do not allow remote restarts: b; ";
     assert!(text.contains(end), "{text}");
 }
 
@@ -294,9 +293,9 @@ fn skipped_live_member_is_a_warning_and_fails_the_command_only_if_it_is_named() 
     let cluster = || Cluster { error_of_b: Some("unsupported"), ..Cluster::default() };
 
     let text = cluster().restart(&["-cluster"]);
-    assert!(text.contains("\n(0)Warning: these live members keep their old agent: b; "), "{text}");
+    assert!(text.contains("\n(0)Warning: these members are still running their old agent: b; "), "{text}");
 
     let text = cluster().restart(&["-node=b", "-node=c"]);
     assert!(text.contains("1 ok, 0 failed, 1 skipped, 0 not restarted\n(1)"), "{text}");
-    assert!(text.ends_with("Error: a member that -node names was skipped\n"), "{text}");
+    assert!(text.ends_with("Error: a member that you named with -node was skipped\n"), "{text}");
 }

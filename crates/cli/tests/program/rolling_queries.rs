@@ -212,7 +212,11 @@ fn query_that_a_drained_member_holds_up_warns_once() {
 
     let (is_ok, text) = run(&a, "query", "-at-a-time=1 -health-timeout=1s deploy");
     assert!(!is_ok && !has_run(&a), "{text}");
-    assert_eq!(text.matches("If its handler stops no service, add -allow-outage").count(), 1, "{text}");
+    assert_eq!(
+        text.matches("If the handler does not interrupt any service, add -allow-outage").count(),
+        1,
+        "{text}"
+    );
 
     assert!(run(&a, "query", "-at-a-time=1 -allow-outage deploy").0 && has_run(&a));
 }

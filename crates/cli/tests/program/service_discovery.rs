@@ -71,7 +71,7 @@ fn check_and_drain_tags_reach_hashicorp_agents_and_survive_a_reload() {
     assert!(run(&agent, "drain", "off").0);
     wait_tags(&peer, "a", "v=2");
     let (is_set, error) = run(&agent, "tags", &format!("-set=x={}", "x".repeat(495)));
-    assert!(!is_set && error.contains("room for the names of failing checks"), "{error}");
+    assert!(!is_set && error.contains("reserved for the names of failing checks"), "{error}");
 }
 
 #[test]

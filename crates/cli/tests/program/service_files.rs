@@ -226,7 +226,10 @@ fn render_command_names_an_agent_without_services_and_values() {
     for template in [SERVICES, "{{ kv('key', default='') }}"] {
         agent.write("in", template);
         let (is_rendered, error) = run(&agent, "render", &agent.path("in").display().to_string());
-        assert!(!is_rendered && error.contains("the agent has no services and shared values"), "{error}");
+        assert!(
+            !is_rendered && error.contains("the agent does not support services or shared values"),
+            "{error}"
+        );
     }
 
     agent.write("in", "# no services, no kv: {{ node.name }}");

@@ -85,7 +85,7 @@ fn token_that_only_reads_gets_all_but_the_probes() {
     let a = InProcess::start("a", json!({"rpc_auth": "0123456789abcdef", "tokens": [token["entry"]]}));
 
     let status = document(&a, &["-rpc-auth", token["secret"].as_str().expect("a secret")]);
-    assert_eq!(status["not_examined"], json!({"doctor": "the probes of the network need 'rpc_auth'"}));
+    assert_eq!(status["not_examined"], json!({"doctor": "the network probes need 'rpc_auth'"}));
     assert_eq!(status["members"]["total"], 1);
 }
 

@@ -129,7 +129,7 @@ fn key_with_two_slashes_is_written_read_and_deleted_without_a_redirect() {
     agent.wait_log("in a key count as one '/'");
 
     assert_eq!(send(&api, "PUT /v1/kv/app/../x", &[], "1").status, 301);
-    agent.wait_log("a write is lost unless its client follows the redirect");
+    agent.wait_log("this write will be lost unless the client follows the redirect");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::Client;
 #[non_exhaustive]
 pub enum CallError {
     /// The agent is one of HashiCorp's Serf, or a version of Serfdom without this call.
-    #[error("the agent has no services and shared values; upgrade it to this version of Serfdom")]
+    #[error("the agent does not support services or shared values; upgrade it to this version of Serfdom")]
     Unsupported,
     /// The agent has rejected the call, or the connection has failed.
     #[error(transparent)]

@@ -15,7 +15,7 @@ pub(super) fn mode(cx: &Context) -> ApiResult<&'static str> {
     let has_max_stale = max_stale.is_some_and(|duration| duration.as_nanos() > 0);
 
     match (cx.has("consistent"), cx.has("stale")) {
-        (true, true) => Err(bad_request("'stale' and 'consistent' exclude each other; remove one")),
+        (true, true) => Err(bad_request("'stale' and 'consistent' cannot be used together; remove one")),
         (true, false) => Ok("consistent"),
         (false, is_stale) => Ok(if is_stale || has_max_stale { "stale" } else { "leader" }),
     }

@@ -60,7 +60,11 @@ async fn check_and_run(mut cx: Context, mut request: Request, next: Next) -> Api
         cx.clean_key = clean_key(uri.path());
         if cx.clean_key.is_none() {
             if !request.method().is_safe() {
-                cx.warn(uri.path(), "a write is lost unless its client follows the redirect; remove '//', '.' and '..' from the path");
+                cx.warn(
+                    uri.path(),
+                    "this write will be lost unless the client follows the redirect; remove '//', '.' and \
+                     '..' from the path",
+                );
             }
             return Ok(redirect);
         }

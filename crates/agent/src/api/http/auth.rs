@@ -41,8 +41,8 @@ pub(super) enum AuthError {
     #[error("cross-site request not allowed (headers Origin and Sec-Fetch-Site); {USE_TOKEN}")]
     CrossSite,
     #[error(
-        "without a token, a non-loopback listener or a proxy is read-only; set rpc_auth in the agent's \
-         configuration and send it as a bearer token"
+        "without a token, the API is read-only on a non-loopback address or through a proxy; set rpc_auth \
+         in the agent's configuration and send it as a bearer token"
     )]
     ReadOnly,
 }

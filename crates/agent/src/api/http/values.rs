@@ -187,7 +187,9 @@ fn requested_key(in_path: String, full_key: Option<&str>) -> ApiResult<String> {
     match full_key {
         None => Ok(in_path),
         Some(key) if in_path == "-" => Ok(key.to_owned()),
-        Some(_) => Err(bad_request("the path and 'full_key' both have a key; use the path /v1/kv/-")),
+        Some(_) => Err(bad_request(
+            "the path and 'full_key' both name a key; with 'full_key', use the path /v1/kv/-",
+        )),
     }
 }
 
@@ -274,7 +276,7 @@ async fn write(cx: &Context, change: Change, parameters: &WriteParameters, heade
         return Err(bad_request(NO_CONDITIONS));
     }
     if *copies == Some(0) {
-        return Err(bad_request("'copies' is 0; it counts the agent, so give at least 1"));
+        return Err(bad_request("'copies' is 0; this agent counts as one copy, so give at least 1"));
     }
 
     cx.access().require_keys(&[change.key()]).map_err(forbidden)?;

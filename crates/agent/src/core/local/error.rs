@@ -18,7 +18,7 @@ pub enum TagsError {
     #[error("{TagsTooLong}")]
     TooLong,
     /// The tags would exceed that limit if all checks failed. Nothing has changed.
-    #[error("{TagsTooLong}, with the room for the names of failing checks")]
+    #[error("{TagsTooLong}, including the space reserved for the names of failing checks")]
     NoRoomForChecks,
     /// The tags would exceed the 509 bytes of a node with services, if all checks failed. Nothing has changed.
     #[error("{}", AdmissionError::LongTags)]
@@ -60,7 +60,7 @@ pub(crate) enum RegistryError {
     #[error("the service is not registered, because the agent cannot store it: {0}")]
     NotSaved(String),
     /// The agent has made the change, and tries again to announce it.
-    #[error("the change is not announced to other members yet: {0}")]
+    #[error("the change has not been announced to other members yet: {0}")]
     NotAnnounced(serfdom::Error),
     #[error("the agent is shutting down")]
     ShuttingDown,
@@ -74,7 +74,8 @@ pub(crate) enum InvalidChange {
     #[error(transparent)]
     NotAdmitted(AdmissionError),
     #[error(
-        "the service '{0}' has no check with 'ttl', so it takes no reports; add one, or drain the service"
+        "the service '{0}' has no check with 'ttl', so you cannot report a result for it; add one, or \
+         drain the service"
     )]
     NoTtlCheck(String),
     #[error(
@@ -84,7 +85,7 @@ pub(crate) enum InvalidChange {
     )]
     UnknownTtlCheck { id: String, name: String, known: Vec<String> },
     /// The check with this ID makes attempts.
-    #[error("the check '{0}' has no TTL, so it takes no reports; register it with 'TTL'")]
+    #[error("the check '{0}' has no TTL, so you cannot report a result for it; register it with 'TTL'")]
     NoTtl(String),
     /// The service with this ID is written in another format than the check to add or remove.
     #[error(

@@ -215,7 +215,8 @@ impl LocalNode {
         let word = shell_word(id, "ID");
         let other = warning.map(|warning| format!("; {warning}")).unwrap_or_default();
         Ok(Some(format!(
-            "the service stays out, because its weight is 0: run `serf services weight {word} reset` on its member{other}"
+            "the service stays out of rotation, because its weight is 0: run `serf services weight {word} \
+             reset` on its member{other}"
         )))
     }
 

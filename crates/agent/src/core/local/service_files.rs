@@ -250,7 +250,8 @@ fn replay<'a>(
             }
             Err(_) if result.is_err() => {}
             Err(_) => {
-                let source = serde::de::Error::custom(format_args!("line {number} is no change of services"));
+                let source =
+                    serde::de::Error::custom(format_args!("line {number} is not a valid service change"));
                 result = Err(ReadError::Damaged { path: path.to_owned(), source });
             }
         }

@@ -572,7 +572,8 @@ impl Services {
 
 fn log_kept_weight(id: &str, weight: u16) {
     let word = shell_word(id, "ID");
-    log::info!(target: "agent", "service '{id}' keeps the weight {weight}; `serf services weight {word} reset` applies that of its definition");
+    log::info!(target: "agent", "service '{id}' keeps the weight {weight}; `serf services weight {word} \
+        reset` restores the weight from its definition");
 }
 
 fn log_replacement(id: &str) {

@@ -28,7 +28,8 @@ impl UnusedFile {
     }
 
     pub(super) fn outdated(log: &Path, document: &Path) -> Self {
-        let reason = format!("{} has changes of an earlier {}", log.display(), document.display());
+        let reason =
+            format!("{} contains changes to an earlier version of {}", log.display(), document.display());
         Self { path: log.to_owned(), label: "outdated", reason, is_used_in_part: false }
     }
 
@@ -45,7 +46,7 @@ impl UnusedFile {
         let place = match has_lock.then(|| keep(&path, label)) {
             Some(Ok(kept)) => format!("kept it as {}", kept.display()),
             Some(Err(error)) => format!("cannot rename it: {}", os_error(&error)),
-            None => "cannot rename it without the lock of the directory".to_owned(),
+            None => "cannot rename it without holding the directory's lock".to_owned(),
         };
         log::warn!(target: "agent", "{reason}; starting without {loss}, and {place}");
     }

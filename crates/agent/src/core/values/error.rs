@@ -34,7 +34,7 @@ fn with_remedy(error: &StateError) -> String {
     match error {
         StateError::TooManyDeletions => {
             format!(
-                "{error}. `serf kv status` shows why they are kept, and `serf kv forget` forgets the old ones"
+                "{error}. `serf kv status` shows why they are kept, and `serf kv forget` clears out the old ones"
             )
         }
         StateError::NotApart => {

@@ -91,7 +91,7 @@ impl Handlers {
             };
             if timeout(limit, idle).await.is_err() {
                 let count = runs.receiver_count();
-                log::warn!(target: "agent", "restarting: {count} event handlers still run after {limit:?}");
+                log::warn!(target: "agent", "restarting: {count} event handlers are still running after {limit:?}");
             }
         }
     }
@@ -123,7 +123,8 @@ impl Handlers {
         log::info!(target: "agent", "shutting down: waiting for {count} running event handlers");
         if timeout(COMPLETION_TIMEOUT, self.runs.closed()).await.is_err() {
             let count = self.runs.receiver_count();
-            log::warn!(target: "agent", "shutting down: {count} event handlers still run after {COMPLETION_TIMEOUT:?}");
+            log::warn!(target: "agent", "shutting down: {count} event handlers are still running after \
+                {COMPLETION_TIMEOUT:?}");
         }
     }
 }

@@ -88,7 +88,7 @@ pub(super) fn from_value(value: &Value) -> Result<Json, Error> {
         ValueKind::Bool => value.is_true().into(),
         ValueKind::Number => {
             let number = value.to_string().parse();
-            Json::Number(number.map_err(|_| invalid(format!("JSON has no number {value}")))?)
+            Json::Number(number.map_err(|_| invalid(format!("JSON cannot represent the number {value}")))?)
         }
         ValueKind::Map => {
             let mut map = serde_json::Map::new();

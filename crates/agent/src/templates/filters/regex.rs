@@ -82,7 +82,7 @@ pub(super) fn replace(
 fn expand(replacement: &str, regex: &Regex, captures: &Captures<'_>) -> Result<String, Error> {
     // The engine reads '\1' as a control character.
     if replacement.contains(|character| ('\u{1}'..='\u{7}').contains(&character)) {
-        return Err(invalid(r"a group needs two backslashes in a string; write '\\1'".into()));
+        return Err(invalid("a reference to a group needs two backslashes in a string; write '\\1'".into()));
     }
 
     let (mut result, mut rest) = (String::new(), replacement);

@@ -38,17 +38,17 @@ pub(super) enum EngineError {
     Connect { socket: String, source: io::Error },
     #[error("the request is invalid: {0}")]
     Request(#[from] hyper::http::Error),
-    #[error("the connection to the engine has failed: {0}")]
+    #[error("the connection to the container engine failed: {0}")]
     Http(#[from] hyper::Error),
-    #[error("the engine has closed the stream of events")]
+    #[error("the container engine closed its event stream")]
     Closed,
     #[error("the engine has not responded in {RESPONSE_TIMEOUT:?}")]
     Timeout,
     #[error("the engine has responded with status {0}: {1}")]
     Status(StatusCode, String),
-    #[error("a response of the engine exceeds {RESPONSE_MAX} bytes; remove containers that have ended")]
+    #[error("the engine's response exceeds {RESPONSE_MAX} bytes; remove some stopped containers")]
     TooLarge,
-    #[error("the response is not one of Docker or Podman: {}", logged_name(.0.to_string().as_bytes()))]
+    #[error("the response does not look like it came from Docker or Podman: {}", logged_name(.0.to_string().as_bytes()))]
     Malformed(#[from] serde_json::Error),
 }
 
@@ -56,7 +56,7 @@ type Result<T> = std::result::Result<T, EngineError>;
 
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
-        ErrorKind::PermissionDenied => "run the command as root, or in the group of the socket",
+        ErrorKind::PermissionDenied => "run the command as root, or as a member of the socket's group",
         _ => "start Docker or podman.socket, or set -engine to its socket",
     }
 }

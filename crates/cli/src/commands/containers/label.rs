@@ -22,11 +22,11 @@ pub(super) const TRAEFIK: &str = "traefik.";
 pub(super) enum InvalidContainer {
     #[error("label {label}: {reason}")]
     Label { label: String, reason: Reason },
-    #[error("its labels have {0} bytes, and the limit is {LABELS_MAX}; remove some")]
+    #[error("its labels take up {0} bytes, and the limit is {LABELS_MAX}; remove some")]
     TooLarge(usize),
     #[error("it has {0} ports, and the limit is {SERVICES_MAX}; select one with the label SERVICE_PORT")]
     TooManyPorts(usize),
-    #[error("it has no port; publish one with -p, or set the label SERVICE_PORT in the network of the host")]
+    #[error("it has no port; publish one with -p, or set the label SERVICE_PORT if it uses host networking")]
     NoPort,
     #[error(transparent)]
     Other(#[from] Reason),
@@ -44,7 +44,7 @@ pub(super) enum Reason {
         "port {port} is published only on {bound}, and other machines connect to {node}; publish it there"
     )]
     Unreachable { port: Port, bound: String, node: IpAddr },
-    #[error("several ports have this ID; set it for one, as in SERVICE_80_ID")]
+    #[error("several ports have this ID; give each port its own, with a label such as SERVICE_80_ID")]
     SharedId,
     #[error("{0}")]
     Rejected(String),

@@ -33,7 +33,7 @@ pub(super) enum AgentError {
     Call(#[from] CallError),
     #[error("no response in {TIMEOUT:?}")]
     Timeout,
-    #[error("another service of this node has the ID; deregister it, or set the label SERVICE_ID")]
+    #[error("another service on this node already has this ID; deregister it, or set the label SERVICE_ID")]
     ForeignId,
 }
 

@@ -63,7 +63,9 @@ impl Health {
 
         let mut lines: Vec<_> = groups.values().take(LINES_MAX).map(|group| group_line(group)).collect();
         if groups.len() > LINES_MAX {
-            lines.push("More checks fail, or more is drained: `serf checks -cluster` lists all.".into());
+            lines.push(
+                "There are more failing checks or drains. Run `serf checks -cluster` to see them all.".into(),
+            );
         }
         for Finding { code, problem, remedy, .. } in self.service_findings() {
             lines.push(format!("{code}: {problem} {remedy}"));
@@ -82,7 +84,7 @@ impl Health {
         let mut findings = Vec::new();
         for ServiceDocument { name, instances, .. } in &self.unavailable {
             let problem = format!("The service '{name}' has no available instance (0 of {instances}).");
-            let remedy = format!("`serf services {}` has the reason for each.", argument(name, "NAME"));
+            let remedy = format!("`serf services {}` shows why each one is out.", argument(name, "NAME"));
             findings.push(finding("service-unavailable", problem, remedy));
         }
         if self.are_services_unknown {

@@ -60,7 +60,9 @@ pub(super) async fn wait_for_copies(agent: &Client, copies: usize) -> Result {
     if copies > 1 {
         let activity = format!("Waiting for {copies} copies");
         let result = with_progress(&activity, values::flush(agent, copies)).await;
-        result.map_err(|error| format!("Error: {}\nThe agent itself has all changes.", reason(&error)))?;
+        result.map_err(|error| {
+            format!("Error: {}\nAll changes were still applied on this agent.", reason(&error))
+        })?;
     }
     Ok(())
 }

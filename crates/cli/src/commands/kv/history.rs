@@ -89,7 +89,7 @@ fn chosen_version(flags: &Flags, versions: &[Version]) -> Result<usize> {
         // A repeated write is a version too, but going back to it would change nothing.
         let number = versions.iter().position(|version| version.change != versions[0].change);
         let missing =
-            "Error: this agent has no earlier version of the key that differs; another member may have one";
+            "Error: this agent has no earlier version of the key with a different value; try another member";
         return number.ok_or_else(|| missing.into());
     }
 
@@ -158,8 +158,8 @@ fn since(flags: &Flags) -> Result<Option<Duration>> {
 fn nothing_to_restore(prefix: &str, since: Option<Duration>) -> Failure {
     let within = if since.is_some() { " within that time" } else { "" };
     format!(
-        "Error: this agent has no value of a key that begins with {} and was deleted{within}. Try another member, or \
-         import a backup",
+        "Error: this agent knows of no key beginning with {} that was deleted{within} and can be restored. \
+         Try another member, or import a backup",
         quote(prefix.as_bytes())
     )
     .into()

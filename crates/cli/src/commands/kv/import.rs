@@ -43,9 +43,10 @@ pub(super) async fn import(flags: &Flags, out: &mut Output) -> Result {
     let size = Size::of(&values);
     if !size.fits(RESTORE_FACTOR) {
         let limit = Size::quota(RESTORE_FACTOR);
-        return Err(
-            format!("Error: the file has {size}, and an import takes {limit}; nothing was written").into()
-        );
+        return Err(format!(
+            "Error: the file has {size}, but an import is limited to {limit}; nothing was written"
+        )
+        .into());
     }
 
     let agent = connect_for_change(flags).await?;
@@ -101,8 +102,8 @@ fn no_values(prefix: &str) -> Failure {
         format!("no key in the file begins with {}", quote(prefix.as_bytes()))
     };
     format!(
-        "Error: {cause}, so -replace would only delete; nothing was changed. For that, run `serf kv delete -all` or \
-         `serf kv delete -prefix PREFIX`"
+        "Error: {cause}, so -replace would only delete; nothing was changed. If that is what you want, run \
+         `serf kv delete -all` or `serf kv delete -prefix PREFIX`"
     )
     .into()
 }
@@ -176,7 +177,7 @@ async fn apply(agent: &Client, changes: Vec<Change>, phase: &Phase) -> Result {
             Ok(written) => written,
             Err(error @ CallError::Unsupported) => return Err(call_failed(error)),
             Err(error) => {
-                let state = format!("{count} of {total} {noun} are {done}, and some more may be");
+                let state = format!("{count} of {total} {noun} are {done}, and possibly a few more");
                 return Err(
                     format!("Error: {}\n{state}. It is safe to repeat the import.", reason(&error)).into()
                 );

@@ -64,7 +64,7 @@ pub(super) async fn watch(flags: &Flags, out: &mut Output) -> Result {
             let status = values::status(&agent).await.map_err(call_failed)?;
             let wait = status.map(|status| format!(". For now, {}", describe_wait(&status.awaited)));
             info::warn(&format!(
-                "the agent has not caught up with its cluster yet; the values follow when it has{}",
+                "the agent has not caught up with its cluster yet; the values will appear once it has{}",
                 wait.unwrap_or_default()
             ));
         }

@@ -44,7 +44,7 @@ pub(super) async fn accept(flags: &Flags, out: &mut Output) -> Result {
     values::accept(&agent).await.map_err(call_failed)?;
     if !absent.is_empty() {
         info::warn(&escape_control(format!(
-            "these absent members no longer count on any agent, so a key rotation may lock them out: {}",
+            "the cluster no longer waits for these absent members, so a key rotation may lock them out: {}",
             first_of(&absent, NAMED_MAX)
         )));
     }
@@ -136,8 +136,8 @@ pub(in crate::commands) fn problems(status: &Status) -> Vec<String> {
     }
     if let Some(seconds) = status.lag_seconds {
         problems.push(format!(
-            "the agent has differed from its peers for {seconds} s, and its repairs fail. Allow TCP and UDP between \
-             the gossip ports; `serf doctor` tests them"
+            "the agent has been out of sync with its peers for {seconds} s and cannot catch up. Allow TCP \
+             and UDP between the gossip ports; `serf doctor` tests them"
         ));
     }
     if !status.foreign.is_empty() {
@@ -157,9 +157,10 @@ pub(in crate::commands) fn problems(status: &Status) -> Vec<String> {
     }
     if let Some(obstacle) = &status.obstacle {
         problems.push(format!(
-            "deletions take more than half of their budget, and new keys fail when it is full. They are kept because \
-             {obstacle}. Repair or upgrade such members, or remove them with `serf force-leave -prune NAME`. `serf kv \
-             forget` needs no majority, but a part of the cluster that is cut off may then lose writes to a file"
+            "tombstones of deleted keys fill more than half of their space, and new keys are rejected when \
+             it is full. They are kept because {obstacle}. Repair or upgrade such members, or remove them \
+             with `serf force-leave -prune NAME`. `serf kv forget` needs no majority, but a part of the \
+             cluster that is cut off may then drop some writes, which it saves to a file"
         ));
     }
 

@@ -20,8 +20,8 @@ use crate::output::{Output, escape_control};
 /// Maximum size of a file, in bytes. An export at the limits of a restore fits, even in UTF-16.
 const FILE_MAX: u64 = 512 << 20;
 
-const BARE_LIST: &str = "a list is read as an export of Consul, with 'flags' and with 'value' in base64; put any other list \
-    into {\"values\": [...]}";
+const BARE_LIST: &str = "a bare list is treated as a Consul export, which has 'flags' and a base64 \
+    'value'; wrap any other list in {\"values\": [...]}";
 
 /// The file of `export` and `import`. It has no writers and no times, which the `import` of Serfdom 0.1 rejects.
 #[derive(Deserialize, Serialize)]

@@ -33,8 +33,8 @@ pub(super) async fn put(flags: &Flags, out: &mut Output) -> Result {
 
     if has_line_break {
         info::warn(
-            "the value ends with a line break, which stops each template that prints it without `| trim`. \
-             `printf %s` writes none",
+            "the value ends with a line break, so templates that print it without `| trim` will fail. Use \
+             `printf %s` instead of `echo` to avoid this",
         );
     }
 
@@ -104,13 +104,17 @@ fn bytes(flags: &Flags) -> Result<Vec<u8>> {
         ([word], None) if *word == "-" && !flags.is_literal(VALUE_POSITION) => "-".to_owned(),
         ([word], None) => return Ok(word.as_bytes().to_vec()),
         ([], Some(path)) => path,
-        ([_], Some(_)) => return Err(Failure::Usage("A value is an argument or -file, not both.".into())),
-        ([_, _, ..], _) => return Err(Failure::Usage("A value is one argument. Put it in quotes.".into())),
+        ([_], Some(_)) => {
+            return Err(Failure::Usage("Pass the value as an argument or with -file, not both.".into()));
+        }
+        ([_, _, ..], _) => {
+            return Err(Failure::Usage("The value must be a single argument. Put it in quotes.".into()));
+        }
         ([], None) => return Err(wrong_arguments(flags)),
     };
 
     if path == "-" && io::stdin().is_terminal() {
-        note("reading the value from the terminal, until the end of its input (Ctrl-D).");
+        note("reading the value from the terminal. Press Ctrl-D when you are done.");
     }
     read_file_or_stdin("value", &path, VALUE_MAX as u64)
 }

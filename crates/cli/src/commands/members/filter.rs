@@ -61,7 +61,7 @@ pub(super) fn status_note(status: &str, shows_problems: bool) -> Option<String> 
     } else {
         "`serf checks -cluster`"
     };
-    Some(format!("only the table on a terminal has the status '{word}'. For a script, use {source}."))
+    Some(format!("the status '{word}' is only shown on a terminal. For a script, use {source}."))
 }
 
 /// A note about the name or the tag in a filter that none of all members has.

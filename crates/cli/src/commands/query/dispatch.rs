@@ -22,7 +22,7 @@ type Reply = Result<QueryReply, Error>;
 /// Why a query has not been sent to all of its nodes.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DispatchError {
-    #[error("{0} names need more than {PARTS_MAX} queries; shorten the payload, or use -tag")]
+    #[error("the {0} node names do not fit into {PARTS_MAX} queries; shorten the payload, or use -tag")]
     TooManyNames(usize),
     #[error(transparent)]
     NotSent(#[from] Error),

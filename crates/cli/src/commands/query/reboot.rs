@@ -31,7 +31,7 @@ impl Reboot {
 
         let limit = flags.duration("reboot-timeout");
         if limit.as_nanos() <= 0 {
-            return Err("Error: -reboot-timeout is not positive; set the time that a reboot may take".into());
+            return Err("Error: -reboot-timeout is not positive; set it to how long a reboot may take".into());
         }
         Ok(Some(Self { limit, local: node_name(agent).await? }))
     }

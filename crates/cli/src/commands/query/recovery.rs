@@ -43,7 +43,9 @@ impl<'a> Recovery<'a> {
     pub(super) fn new(flags: &'a Flags, agent: &Client) -> Result<Self> {
         let limit = flags.duration("health-timeout");
         if limit.as_nanos() < 0 {
-            return Err("Error: -health-timeout is negative; set the time in which a node must return".into());
+            return Err(
+                "Error: -health-timeout is negative; set it to how long a node may take to recover".into()
+            );
         }
         Ok(Self { flags, limit, agent: Mutex::new(agent.clone()) })
     }

@@ -53,7 +53,7 @@ pub(super) async fn run(
 ) -> Result {
     match query.timeout {
         // Each query would end at once, so all nodes would run their handlers at the same time.
-        ..0 => return Err("Error: -timeout is negative; set the time that one node may take".into()),
+        ..0 => return Err("Error: -timeout is negative; set it to how long one node may take".into()),
         0 => query.timeout = GoDuration::from(DEFAULT_TIMEOUT).as_nanos(),
         _ => {}
     }
@@ -158,7 +158,8 @@ impl Rollout<'_> {
             {
                 warns = false;
                 info::warn(&format!(
-                    "the query waits, because {outage}. If its handler stops no service, add -allow-outage"
+                    "the query is waiting, because {outage}. If the handler does not interrupt any \
+                     service, add -allow-outage"
                 ));
             }
             plan

@@ -28,7 +28,7 @@ pub(super) async fn run(selection: &Selection, size: usize, flags: &Flags, out: 
     let mut restarted = RestartedMembers::default();
     for batch in batches(&names, &local, size) {
         if out.error.is_some() {
-            return Err("Error: results cannot be printed; no further agent is restarted".into());
+            return Err("Error: results cannot be printed; no more agents will be restarted".into());
         }
 
         if !report.has_failure()

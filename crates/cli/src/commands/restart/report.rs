@@ -172,7 +172,7 @@ impl Report {
         if !self.unsupported.is_empty() {
             let names = first_of(&self.unsupported, NAMES_SHOWN);
             warn(&format!(
-                "these live members keep their old agent: {names}; stop and start it on their machines"
+                "these members are still running their old agent: {names}; stop and start it on each machine"
             ));
         }
 
@@ -188,10 +188,12 @@ impl Report {
         if !self.disabled.is_empty() {
             let names = escape_control(first_of(&self.disabled, NAMES_SHOWN));
             let remedy = "run `serf restart` on their machines";
-            return Err(format!("Error: these members accept no remote restart: {names}; {remedy}").into());
+            return Err(
+                format!("Error: these members do not allow remote restarts: {names}; {remedy}").into()
+            );
         }
         if self.has_names && self.skipped > 0 {
-            return Err("Error: a member that -node names was skipped".into());
+            return Err("Error: a member that you named with -node was skipped".into());
         }
         Ok(())
     }

@@ -109,7 +109,10 @@ fn plan(assignments: &[Assignment<'_>], instances: &[InstanceDocument]) -> Resul
         for instance in instances.iter().filter(|it| it.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)))
         {
             if let Some(earlier) = steps.iter().flat_map(|step| &step.targets).find(|it| it.is(instance)) {
-                return Err(format!("the {} has two of these tags", earlier.title()));
+                return Err(format!(
+                    "the {} has two of these tags, so its weight is ambiguous",
+                    earlier.title()
+                ));
             }
             targets.push(Target { node: instance.node.clone(), id: instance.id.clone() });
         }
@@ -139,7 +142,9 @@ async fn apply(
         // The rest could overload the few instances that have their weight. A dead member must not stop a rollback.
         if failures.iter().any(|kind| *kind != ErrorKind::Gone) {
             return Err(
-                "Error: the lower weights are not set; repeat the command, or name only their tags".into()
+                "Error: the lower weights were not applied, because an earlier change failed; run the \
+                 command again, or pass only the remaining tags"
+                    .into(),
             );
         }
         if step.weight == Some(0) && !flags.is_on("allow-outage") {

@@ -124,7 +124,7 @@ fn deleted_prefix_is_reverted_on_another_member() {
 
     assert!(kv(&b, &["revert", "-prefix", "app/", "-copies=2"]).starts_with("Restored 2 keys"));
     assert_eq!(kv(&a, &["list", "app/"]), "app/a\t1\napp/b\t1\n");
-    assert_fails(&b, &["revert", "-prefix", "app/"], "is back after a later deletion");
+    assert_fails(&b, &["revert", "-prefix", "app/"], "restored from a later deletion");
 
     kv(&a, &["delete", "-all"]);
     assert_eq!(document(&a, &["revert", "-all", "-since=1h"])["keys"], 4);

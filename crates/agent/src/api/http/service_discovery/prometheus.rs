@@ -75,7 +75,10 @@ pub(in crate::api::http) async fn prometheus_targets(
         return cx.expensive_on_thread(move || Json(members(&catalog, &endpoints, all))).await;
     };
     if !port.is_empty() {
-        return Err(bad_request("an instance has its own port; remove 'port', or else 'service' and 'tag'"));
+        return Err(bad_request(
+            "'port' does not apply to services, which have their own ports; either remove 'port', or \
+             remove 'service' and 'tag'",
+        ));
     }
 
     let catalog = catalog_with_services(&cx, &selection).await?;

@@ -34,11 +34,12 @@ pub(in crate::api::rpc) enum CallFailure {
     Node(#[from] serfdom::Error),
     #[error(transparent)]
     Values(#[from] ValueError),
-    #[error("{cause}. {count} of {total} keys are back, and it is safe to repeat the command")]
+    #[error("{cause}. {count} of {total} keys were restored, and it is safe to repeat the command")]
     PartlyReverted { cause: ValueError, count: usize, total: usize },
     #[error(
-        "the key '{key}' is back after a later deletion, so the deletion at {time} may be intended; nothing was \
-         changed. To undo it too, add -since, and check the keys with -dry-run"
+        "the key '{key}' has already been restored from a later deletion, and the earlier deletion at \
+         {time} may have been deliberate; nothing was changed. To undo that one too, add -since, and check \
+         the keys with -dry-run"
     )]
     AlreadyReverted { key: String, time: String },
     /// The thread that builds a large result has not completed.

@@ -135,8 +135,8 @@ fn damage_is_reported_and_costs_only_its_lines() {
 
     for (content, wanted, error) in [
         (format!("\u{feff}{}\r\n", log.replace('\n', "\r\n")), "abc", ""),
-        (log.replacen(r#"{"b""#, r#"["b""#, 1), "ac", "line 3 is no change"),
-        (format!("{}\0\0\0", &log[..log.len() - 3]), "ab", "line 4 is no change"),
+        (log.replacen(r#"{"b""#, r#"["b""#, 1), "ac", "line 3 is not a valid service change"),
+        (format!("{}\0\0\0", &log[..log.len() - 3]), "ab", "line 4 is not a valid service change"),
         (log.replacen("format", "f", 1), "abc", "missing field `format`"),
         (String::new(), "", "services.log is damaged"),
     ] {

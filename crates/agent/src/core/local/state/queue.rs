@@ -26,7 +26,8 @@ impl<C, T, E> Queue<C, T, E> {
 
         let dropped = length - self.0.len();
         if dropped > 0 {
-            log::warn!(target: "agent", "dropped changes whose clients have not waited for the disk: count={dropped}");
+            log::warn!(target: "agent", "dropped changes because their clients gave up waiting for the \
+                disk: count={dropped}");
         }
 
         let (client, receiver) = oneshot::channel();

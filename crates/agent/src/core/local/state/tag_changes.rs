@@ -55,7 +55,8 @@ impl Local {
             (Some(storing), Err(error)) => {
                 _ = storing.client.send(Err(TagsError::NotSaved(error.to_string())))
             }
-            (None, Err(error)) => log::warn!(target: "agent", "the tags file has a rejected change: {error}"),
+            (None, Err(error)) => log::warn!(target: "agent", "the tags file still contains a change that \
+                was rejected: {error}"),
             (None, Ok(())) => {}
         }
         self.advance_tag_changes(now);

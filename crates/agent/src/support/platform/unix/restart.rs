@@ -79,7 +79,7 @@ pub(crate) fn receive() -> io::Result<Option<Parcel>> {
 /// Leaves the parcel with the service manager. It is lost if the unit has no `FileDescriptorStoreMax=`.
 pub(crate) fn store(parcel: &Parcel) -> io::Result<()> {
     if !systemd::has_manager() {
-        return Err(io::Error::other("no service manager keeps it"));
+        return Err(io::Error::other("there is no service manager to keep it"));
     }
     let message = format!("FDSTORE=1\nFDNAME={STORE_NAME}\nFDPOLL=0\n");
     systemd::send_now(&message, Some(pack(parcel)?.as_fd()))
