@@ -16,6 +16,8 @@ pub(crate) struct RecordWrite {
     pub(crate) base: Option<u64>,
     /// Whether a collection goes on although a peer may have other values.
     pub(crate) is_forced: bool,
+    /// Whether the absent members count among those peers.
+    pub(crate) needs_absent: bool,
     /// The entries to sign before the stage begins.
     pub(crate) pending: Vec<Entry>,
     pub(crate) stage: RecordStage,

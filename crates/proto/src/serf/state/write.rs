@@ -101,11 +101,11 @@ impl Write {
     }
 
     /// Like [`Write::record`]. It fails unless the stored record of its key still has the stamp `base`, or 0 if there was
-    /// none. A collection that `is_forced` goes on although a peer may have other values.
+    /// none. A collection also fails while a member is absent, and one that `is_forced` needs no peer at all.
     #[doc(hidden)]
     pub fn record_with(record: Record, base: Option<u64>, is_forced: bool) -> Self {
         let mut write = RecordWrite::new(record);
-        (write.base, write.is_forced) = (base, is_forced);
+        (write.base, write.is_forced, write.needs_absent) = (base, is_forced, true);
         Self::new(Operation::Record(write))
     }
 

@@ -108,12 +108,13 @@ impl Replica {
 
     /// The floor that forgets the deletions up to a stamp.
     pub(crate) fn next_floor(&self, current: &Floor, until: u64) -> Floor {
-        // An empty node may be a reinstalled one, and version 0.2 would apply its floor to all keys.
-        let until = if self.sets.values.has_values() { until } else { 0 };
-        let stamp = until.max(current.stamp.saturating_add(1));
+        let deletions = || self.sets.values.store().index().iter().filter(|entry| entry.is_deleted);
 
-        let old =
-            self.sets.values.store().index().iter().filter(|entry| entry.is_deleted && entry.stamp <= stamp);
+        // Version 0.2 applies the floor to all keys, so it rises no further than it must.
+        let newest = deletions().map(|entry| entry.stamp).filter(|stamp| *stamp <= until).max();
+        let stamp = newest.unwrap_or_default().max(current.stamp.saturating_add(1));
+
+        let old = deletions().filter(|entry| entry.stamp <= stamp);
         current.raised(stamp, old.map(|entry| entry.key.as_bytes()))
     }
 }

@@ -41,6 +41,7 @@ pub(crate) struct Kinship {
     seeds: Vec<Address>,
     /// The members of the roster that may have values of this cluster.
     absent: usize,
+    first_absent: Option<Name>,
     is_caught_up: bool,
     /// Whether the ID has been settled since the peers were last told.
     has_news: bool,
@@ -295,13 +296,19 @@ impl Kinship {
         self.count_present(table) + self.absent
     }
 
+    pub(super) fn first_absent(&self) -> Option<&Name> {
+        self.first_absent.as_ref()
+    }
+
     pub(super) fn misses_members(&self) -> bool {
         self.absent > 0
     }
 
     pub(super) fn follow_roster(&mut self, roster: &Roster) {
-        let holders = roster.absent().filter(|(name, absence)| absence.has_state && !self.is_foreign(name));
-        self.absent = holders.count() + roster.unnamed();
+        let holders =
+            || roster.absent().filter(|(name, absence)| absence.has_state && !self.is_foreign(name));
+        (self.absent, self.first_absent) =
+            (holders().count() + roster.unnamed(), holders().next().map(|(name, _)| name.clone()));
     }
 
     /// Updates the size that the disk and the peers get.

@@ -91,7 +91,8 @@ impl Values {
         let position = self.preparations.iter().position(has_ended)?;
         let Preparation { command, comparison, mut write, peers, .. } = self.preparations.remove(position);
 
-        write.unconfirmed = peers.into_iter().find(|peer| !comparison.has_agreed(peer));
+        let absent = self.kinship.first_absent().filter(|_| write.needs_absent);
+        write.unconfirmed = peers.iter().find(|peer| !comparison.has_agreed(peer)).or(absent).cloned();
         write.comparisons += 1;
         write.stage = RecordStage::Prepare;
         Some((command, write))

@@ -86,7 +86,8 @@ impl Values {
         let verifier = cx.verifier.as_ref();
         let of_admin =
             verifier.filter(|it| it.is_enforcing()).map(|verifier| verifier.credential().cluster());
-        let floor = verifier.map_or(0, |verifier| verifier.records.floor.stamp).max(lineage.floor);
+        let floor =
+            verifier.map_or(0, |verifier| verifier.records.floor.forgotten_until()).max(lineage.floor);
 
         Status {
             is_confirmed,
