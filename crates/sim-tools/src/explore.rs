@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serfdom_proto::serf::Event;
 use serfdom_sim::parallel::{default_jobs, par_map};
-use serfdom_sim::{Completed, Scenario, TraceEvent, Tracer, Violation, run_scenario, run_theft};
+use serfdom_sim::{Completed, Scenario, TraceEvent, Tracer, Violation, run_admins, run_scenario, run_theft};
 
 /// Run random scenarios and check them against the rules
 #[derive(Debug, Args)]
@@ -27,6 +27,9 @@ pub(crate) struct Explore {
     /// Run only the scenario with a stolen member
     #[arg(long)]
     theft: bool,
+    /// Run only the scenario with admin commands
+    #[arg(long)]
+    admins: bool,
 }
 
 /// Repeat a scenario, and print the trace of the nodes that broke a rule
@@ -50,6 +53,35 @@ pub(crate) struct Replay {
     /// Run the scenario with a stolen member instead
     #[arg(long, conflicts_with_all = ["keep", "shrink"])]
     theft: bool,
+    /// Run the scenario with admin commands instead
+    #[arg(long, conflicts_with_all = ["keep", "shrink", "theft"])]
+    admins: bool,
+}
+
+/// A scenario that depends only on its seed.
+struct SeededScenario {
+    flag: &'static str,
+    subject: &'static str,
+    run: fn(u64, Option<Tracer<'_>>) -> Result<Completed, Violation>,
+}
+
+const THEFT: SeededScenario = SeededScenario {
+    flag: "theft",
+    subject: "a stolen member",
+    run: |seed, tracer| run_theft(seed, false, tracer),
+};
+const ADMINS: SeededScenario = SeededScenario { flag: "admins", subject: "admin commands", run: run_admins };
+
+impl SeededScenario {
+    fn trace(&self, seed: u64, nodes: Option<&Vec<usize>>) -> String {
+        record(&format!("seed {seed}, with {}", self.subject), nodes, |tracer| (self.run)(seed, Some(tracer)))
+    }
+
+    /// Prints the end of the trace, and the command that repeats it.
+    fn print_finding(&self, seed: u64, violation: &Violation) {
+        println!("{}\n{violation}", tail(&self.trace(seed, Some(&violation.nodes)), 120));
+        println!("to reproduce: serf-sim replay --{} --seed {seed}\n", self.flag);
+    }
 }
 
 impl Explore {
@@ -57,7 +89,8 @@ impl Explore {
         silence_panics();
 
         let mut is_clean = true;
-        if !self.theft {
+        let runs_all = !self.theft && !self.admins;
+        if runs_all {
             let scenario = |seed| Scenario::draw(seed, self.nodes);
             is_clean &= self.search(
                 "seeds",
@@ -65,9 +98,15 @@ impl Explore {
                 |seed, violation| print_finding(&scenario(seed), violation.clone(), self.nodes, 60),
             );
         }
-        is_clean &=
-            self.search("seeds with a stolen member", |seed| run_theft(seed, false, None), print_theft);
-
+        for (kind, is_chosen) in [(THEFT, self.theft), (ADMINS, self.admins)] {
+            if runs_all || is_chosen {
+                is_clean &= self.search(
+                    &format!("seeds with {}", kind.subject),
+                    |seed| (kind.run)(seed, None),
+                    |seed, violation| kind.print_finding(seed, violation),
+                );
+            }
+        }
         if is_clean { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
@@ -112,8 +151,8 @@ impl Replay {
         if let Some(keep) = &self.keep {
             scenario = scenario.keeping(keep);
         }
-        let result =
-            if self.theft { run_theft(self.seed, false, None) } else { run_scenario(&scenario, None) };
+        let kind = self.theft.then_some(&THEFT).or_else(|| self.admins.then_some(&ADMINS));
+        let result = kind.map_or_else(|| run_scenario(&scenario, None), |kind| (kind.run)(self.seed, None));
         if let (Err(violation), true) = (&result, self.shrink) {
             print_finding(&scenario, violation.clone(), self.nodes, 400);
             return ExitCode::FAILURE;
@@ -121,19 +160,13 @@ impl Replay {
 
         let concerned = result.as_ref().err().map(|violation| violation.nodes.clone()).unwrap_or_default();
         let nodes = (!self.trace).then_some(&concerned);
-        println!("{}", if self.theft { trace_theft(self.seed, nodes) } else { trace(&scenario, nodes) });
+        println!("{}", kind.map_or_else(|| trace(&scenario, nodes), |kind| kind.trace(self.seed, nodes)));
         match &result {
             Ok(run) => println!("no rule broken; digest {:016x}, {:.0?} simulated", run.digest, run.time),
             Err(violation) => println!("{violation}"),
         }
         if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
-}
-
-/// Prints the end of the trace of a scenario with a stolen member, and the command that repeats it.
-fn print_theft(seed: u64, violation: &Violation) {
-    println!("{}\n{violation}", tail(&trace_theft(seed, Some(&violation.nodes)), 120));
-    println!("to reproduce: serf-sim replay --theft --seed {seed}\n");
 }
 
 /// Prints a short scenario that breaks the same rule, its trace, and the command that repeats it.
@@ -175,11 +208,6 @@ fn shrink(scenario: &Scenario, mut violation: Violation, attempts: usize) -> (Ve
 fn trace(scenario: &Scenario, nodes: Option<&Vec<usize>>) -> String {
     let title = format!("seed {}, {} nodes, {:?}", scenario.seed, scenario.nodes, scenario.link);
     record(&title, nodes, |tracer| run_scenario(scenario, Some(tracer)))
-}
-
-fn trace_theft(seed: u64, nodes: Option<&Vec<usize>>) -> String {
-    let title = format!("seed {seed}, with a stolen member");
-    record(&title, nodes, |tracer| run_theft(seed, false, Some(tracer)))
 }
 
 fn record(

@@ -34,6 +34,8 @@ pub use hostile::{Attack, Base, Claim, Forged, Number};
 pub use network::{Fault, Latency, Link, Network, NodeIndex, PairLink, Traffic};
 pub use random::random;
 #[doc(hidden)]
+pub use runner::admins::run_admins;
+#[doc(hidden)]
 pub use runner::theft::run_theft;
 pub use runner::{Completed, TraceEvent, Tracer, run_scenario};
 pub use scenario::{Action, Scenario};

@@ -1,5 +1,6 @@
 //! Runs a scenario and checks the rules, both during the run and after its last action.
 
+pub(crate) mod admins;
 mod lifetime;
 mod outage;
 mod restarts;

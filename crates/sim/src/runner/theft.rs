@@ -31,7 +31,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const EPOCH: Instant = Instant::from_nanos(1_800_000_000_000_000_000);
 /// Time in which the honest nodes must agree after the faults have ended.
 const AGREEMENT: Duration = Duration::from_secs(600);
-/// Time after which a node has dropped its invalid values.
+/// Time after which a node has dropped its collected values.
 const GRACE: Duration = Duration::from_secs(301);
 
 /// The first nodes have the role `admin`. The other honest ones have the role `app`, and the thief has `web`.
@@ -61,6 +61,8 @@ struct Theft<'a> {
     values: Values,
     loot: Loot,
     awaited: BTreeMap<CommandId, Awaited>,
+    /// The records that are not published yet, each with its node and start count.
+    running_records: BTreeMap<CommandId, (NodeIndex, u32)>,
     /// The calls that honest nodes answer after the next action, so that the thief can answer first.
     open_calls: Vec<(NodeIndex, u32, Request)>,
     revoked: Vec<u64>,
@@ -97,6 +99,7 @@ pub fn run_theft(seed: u64, is_audit: bool, tracer: Option<Tracer<'_>>) -> Resul
         values: Values::default(),
         loot: Loot::new(),
         awaited: BTreeMap::new(),
+        running_records: BTreeMap::new(),
         open_calls: Vec::new(),
         revoked: Vec::new(),
         last_stamp: 0,
@@ -219,6 +222,7 @@ impl Theft<'_> {
     }
 
     fn end_command(&mut self, at: NodeIndex, id: CommandId, outcome: Outcome) -> Verdict {
+        self.running_records.remove(&id);
         match (self.awaited.remove(&id), outcome) {
             (Some(Awaited::Put(key)), Outcome::Ok) => self.values.confirm(key),
             (Some(Awaited::Revocation(id)), Outcome::Rewritten(_)) => self.revoked.push(id),
@@ -361,12 +365,19 @@ impl Theft<'_> {
         self.note(at, format_args!("collects what is older than {retention:.1?}"));
 
         self.floor = (self.date() - retention.as_nanos() as u64).max(self.floor + 1);
-        self.add_record(at, Write::record(self.admin.raise_floor(self.floor)));
+
+        // A floor of version 0.2 names no keys.
+        let plan = self.sim.node(at).and_then(|node| node.plan_collection(self.floor));
+        let (stamp, keys) =
+            plan.filter(|_| self.rng.below(2) == 0).unwrap_or_else(|| (self.floor, Vec::new()));
+        self.add_record(at, Write::record_with(self.admin.collect(stamp, &keys), None, true));
     }
 
     fn add_record(&mut self, at: NodeIndex, write: Write) -> CommandId {
         self.values.record_admin(at);
-        self.sim.command(at, |id| Command::Write { id, write })
+        let id = self.sim.command(at, |id| Command::Write { id, write });
+        self.running_records.insert(id, (at, self.sim.start_count(at)));
+        id
     }
 
     fn start(&mut self, at: NodeIndex) {
@@ -394,7 +405,9 @@ impl Theft<'_> {
         self.wait(SECOND)?;
         self.await_agreement()?;
 
-        // An invalid value stays readable until its node has caught up after a start, or its time has come.
+        self.adopt_retained_values()?;
+
+        // A collected value stays readable until its node has caught up after a start, or its time has come.
         for at in 0..self.honest {
             let status = self.sim.node(at).and_then(serf::Node::trust_status);
             if status.is_some_and(|status| status.invalid_values > 0) {
@@ -414,6 +427,22 @@ impl Theft<'_> {
         self.rules.check_keys(&self.sim, self.honest)?;
         self.rules.check_revocations(&self.sim, self.honest, &self.revoked)?;
         self.values.check(&self.sim, self.honest)
+    }
+
+    /// Signs what the honest nodes retain, as their status asks.
+    fn adopt_retained_values(&mut self) -> Verdict {
+        // A record that is still being prepared may leave further ones.
+        let end = self.sim.now() + AGREEMENT;
+        while self.running_records.values().any(|(at, process)| self.sim.start_count(*at) == *process) {
+            ensure!(self.sim.now() < end, [0, 1], "the command of an admin does not end");
+            self.wait(SECOND)?;
+        }
+        self.await_agreement()?;
+
+        let entries = self.sim.nodes().take(self.honest).flat_map(|node| node.retained_values("")).collect();
+        self.sim.command(0, |id| Command::Write { id, write: Write::adopt(entries) });
+        self.wait(SECOND)?;
+        self.await_agreement()
     }
 
     /// Waits until the honest nodes have verified each other, and have the same records, values and member states.

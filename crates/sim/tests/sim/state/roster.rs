@@ -355,8 +355,9 @@ fn majority_without_snapshots_counts_each_returned_member_once() {
 #[test]
 fn member_that_was_suspect_during_a_join_is_listed_soon_after_its_refutation() {
     let rare_push_pulls = |at| {
-        let mut config = config(at);
+        let mut config = Sim::lan(at);
         config.gossip.push_pull_interval = DAY;
+        config.gossip.retransmit_mult = 1;
         config
     };
     let sim = &mut cluster_of(2, rare_push_pulls);
@@ -366,13 +367,14 @@ fn member_that_was_suspect_during_a_join_is_listed_soon_after_its_refutation() {
 
     let new = sim.add(rare_push_pulls(2)).unwrap();
     sim.join(new, 0);
-    sim.run(SECOND / 10);
+    sim.run(SECOND);
 
-    // The new member misses the gossip with the refutation.
+    // The new member misses the gossip with the refutation, and gets no probe from the suspect, as in a large cluster.
     sim.network.partitions = [(new, 1)].into();
     sim.join(1, 0);
-    sim.run(2 * SECOND);
+    sim.run(SECOND * 4 / 10);
     sim.network.heal();
+    sim.network.cuts.extend([(1, new), (new, 1)]);
     assert_eq!((is_suspect(sim), sim.status(new, 1)), (false, Status::None));
 
     assert!(sim.until(10 * SECOND, SECOND, |sim| sim.status(new, 1) == Status::Alive));

@@ -12,6 +12,7 @@ mod order;
 mod records;
 mod relays;
 mod restoration;
+mod retention;
 mod roles;
 mod rollout;
 mod starts;
