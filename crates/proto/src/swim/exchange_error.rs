@@ -1,6 +1,6 @@
 //! The errors of an exchange over a stream.
 
-use alloc::string::String;
+use alloc::string::{String, ToString};
 
 use crate::swim::delegate::Refusal;
 use crate::swim::identity::{Address, LoggedName, Name};
@@ -51,4 +51,16 @@ pub enum ExchangeError {
     /// The reply could not be decrypted or decoded.
     #[error(transparent)]
     Malformed(#[from] Malformed),
+}
+
+impl ExchangeError {
+    /// Whether one side lacks the key with which the other side encrypts.
+    #[doc(hidden)]
+    pub fn is_key_mismatch(&self) -> bool {
+        match self {
+            Self::Malformed(reason) => *reason == Malformed::NoMatchingKey,
+            Self::Remote(text) => *text == Malformed::NoMatchingKey.to_string(),
+            _ => false,
+        }
+    }
 }

@@ -38,7 +38,7 @@ use crate::swim::exchange::join::Joins;
 use crate::swim::exchange::schedule::PushPullSchedule;
 use crate::swim::exchange::streams::Streams;
 use crate::swim::exchange::surge::Surge;
-use crate::swim::identity::Name;
+use crate::swim::identity::{Name, Peer};
 use crate::swim::link::exposure::warn_of_exposure;
 use crate::swim::link::keyring::Keyring;
 use crate::swim::link::sealer::Link;
@@ -116,6 +116,8 @@ pub struct Gossip {
     joins: Joins,
     push_pulls: PushPullSchedule,
     surge: Surge,
+    /// The latest peers with which a request has failed because the keys differ.
+    key_mismatches: Vec<Peer>,
     pending: PendingCommands,
 }
 
@@ -181,6 +183,7 @@ impl Gossip {
             joins: Joins::default(),
             push_pulls: PushPullSchedule::default(),
             surge: Surge::default(),
+            key_mismatches: Vec::new(),
             pending: PendingCommands::default(),
         };
 
@@ -346,6 +349,10 @@ impl Gossip {
     /// The current keys.
     pub fn keyring(&self) -> &Keyring {
         self.link.keyring()
+    }
+
+    pub(crate) fn take_key_mismatches(&mut self) -> Vec<Peer> {
+        core::mem::take(&mut self.key_mismatches)
     }
 
     /// The health score of the local node (Lifeguard): 0 is healthy.

@@ -233,6 +233,28 @@ impl Credential {
             .then(|| Self(Arc::new(Parts { scheme, secret: Zeroizing::new(*secret), invitation, record })))
     }
 
+    /// The invitation in an encoded record, if the admin key of this cluster has signed it. It may be revoked.
+    #[doc(hidden)]
+    pub fn verify_invitation(&self, record: &[u8]) -> Option<Invitation> {
+        let record = Record::from_bytes(record)?;
+        let Content::Invitation(invitation) = record.content()? else { return None };
+
+        let scheme = self.scheme();
+        scheme.verify(&scheme.admin, &record.proof, record.statement()).then_some(invitation)
+    }
+
+    /// Signs for the driver's key exchange. The message must not begin with `serfdom 1`, as those of proofs do.
+    #[doc(hidden)]
+    pub fn sign_bytes(&self, message: &[u8]) -> [u8; 64] {
+        self.scheme().signatures.sign(&self.0.secret, message)
+    }
+
+    /// Whether the holder of an invitation has made this signature with [`Credential::sign_bytes`].
+    #[doc(hidden)]
+    pub fn verify_bytes(&self, signer: &Invitation, message: &[u8], signature: &[u8]) -> bool {
+        self.scheme().signatures.verify(&signer.key, message, signature)
+    }
+
     pub(crate) fn check_name(&self, name: &Name) -> Result<(), TrustError> {
         let names = &self.invitation().names;
         if name.as_bytes().len() > NAME_MAX {

@@ -25,6 +25,9 @@ use crate::wire::compress::Deflation;
 use crate::wire::stream::{Inflating, Progress, StreamMessage, StreamReader};
 use crate::wire::swim::{Ack, Kind, Ping};
 
+/// Most peers with other keys that wait for the driver. One that has the current key is enough.
+const KEY_MISMATCHES_MAX: usize = 8;
+
 impl Gossip {
     pub(super) fn handle_stream_event(&mut self, cx: &mut Cx<'_>, id: StreamId, event: StreamEvent<'_>) {
         cx.certificate = self.streams.certificate(id);
@@ -263,6 +266,12 @@ impl Gossip {
         }
 
         let Ended { request, result } = ended;
+        if result.as_ref().is_err_and(ExchangeError::is_key_mismatch)
+            && self.key_mismatches.len() < KEY_MISMATCHES_MAX
+        {
+            self.key_mismatches.push(request.peer.clone());
+        }
+
         // A join address that is down says nothing about the load.
         if request.purpose == Purpose::Sync || (request.purpose.is_push_pull() && result.is_ok()) {
             let duration = self.env.now().since(request.began);
