@@ -98,6 +98,7 @@ impl Core {
             next_role_stamp,
             next_floor,
             takes_requests: true,
+            is_cut_off: self.serf.stats().gauges.cut_off,
             node: lossy(self.name().as_bytes()),
             possibly_stale: self.serf.values().status().is_possibly_stale,
             role_stamps,

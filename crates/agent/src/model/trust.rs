@@ -4,8 +4,15 @@ use serfdom::proto::serf::trust::Intent;
 use serfdom::trust::{self, key_fingerprint};
 use serfdom::{Name, Serf, Status};
 
+/// The keys of this node. An exposed key stays among them if a rotation has replaced it without knowing of the
+/// revocation, because the revoked machine may have received its successor.
 pub(crate) fn key_fingerprints(serf: &Serf) -> Vec<u64> {
-    serf.keys().local().iter().map(key_fingerprint).collect()
+    let mut keys: Vec<_> = serf.keys().local().iter().map(key_fingerprint).collect();
+    for intent in serf.trust().status().into_iter().flat_map(|status| status.intents) {
+        let exposed = intent.exposed_keys.first().filter(|key| !keys.contains(key));
+        keys.extend(exposed.filter(|_| serf.keys().predates_revocation(intent.invitation)));
+    }
+    keys
 }
 
 /// Whether this node has the revocation, and none of the gossip keys that the revoked machine knows.

@@ -80,7 +80,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
 
     if result.is_ok() && admin.status.takes_requests {
-        result = confirm(&admin.agent, id, is_rotated).await;
+        result = confirm(&admin.agent, id).await;
     }
     if !stale.is_empty() {
         out.line_unless_json(format!(
@@ -122,17 +122,16 @@ async fn publish_intent(flags: &Flags, admin: &Admin, invitation: &Invitation, i
 }
 
 /// Checks that no live member still obeys the machine.
-async fn confirm(agent: &Client, id: &str, is_rotated: bool) -> Result {
+async fn confirm(agent: &Client, id: &str) -> Result {
     let lagging = await_live_members(agent).await?;
     let status = required_status(agent).await?;
     warn_of_retained(agent).await;
 
-    // A rotation has named them already.
     let absent =
         Vec::from_iter(status.members().filter(|it| it.status == "failed").map(|it| it.name.clone()));
-    if !absent.is_empty() && !is_rotated {
+    if !absent.is_empty() {
         info::warn(&escape_control(format!(
-            "these members learn of the revocation only when they are back: {}",
+            "these members are down or cut off, and keep trusting the machine until they are back: {}",
             first_of(&absent, NAMED_MAX)
         )));
     }
@@ -167,6 +166,14 @@ fn find(flags: &Flags, status: &Status, target: &str) -> Result<Option<Invitatio
     let begun: Vec<&Intent> =
         status.intents.iter().filter(|it| it.id == target || it.names == target).collect();
     if let Some(intent) = begun.iter().find(|it| !it.is_finished || it.id == target) {
+        if let Some(other) = status
+            .invitations
+            .iter()
+            .find(|it| it.id != intent.id && it.members.iter().any(|member| member.name == target))
+        {
+            return Err(format!("'{target}' runs with the invitation {}, and the revocation of its earlier invitation {} is not \
+                 finished. Name the one you mean by its ID.", other.id, intent.id).into());
+        }
         return Ok(with_id(&intent.id, &intent.names));
     }
 
@@ -279,6 +286,11 @@ async fn replace_key(
 ) -> Result<Status, String> {
     let text = |failure| if let Failure::Message(text) = failure { text } else { String::new() };
     let status = required_status(&admin.agent).await.map_err(text)?;
+    if status.is_cut_off {
+        return Err(
+            "Error: the agent is cut off from its cluster, so no other member has the revocation.".into()
+        );
+    }
     if let Some(member) = shut_out(&status, invitation, target).next().filter(|_| !flags.is_on("force")) {
         let name = escape_control(&member.name);
         return Err(format!(

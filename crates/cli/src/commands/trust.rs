@@ -83,7 +83,13 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
 async fn collect(flags: &Flags, out: &mut Output) -> Result {
     let admin = Admin::connect(flags).await?;
-    check_clock(&admin).await?;
+    let store = values::status(&admin.agent).await.map_err(failed("Error"))?.unwrap_or_default();
+    check_clock(&admin, &store)?;
+    if store.retained > 0 && !flags.is_on("force") {
+        return Err("Nothing was collected, because that would sign the values that this agent retains, and a revoked \
+            machine may have written them. Check them with `serf trust adopt -dry-run`, and adopt or delete them first.".into());
+    }
+
     let members = admin.status.members().chain(&admin.status.unverified);
     let absent = members.filter(|member| member.status == "failed");
     require_force(flags, absent, "may drop old writes that only these failed members have")?;
@@ -111,9 +117,8 @@ async fn collect(flags: &Flags, out: &mut Output) -> Result {
 }
 
 /// The agent's clock decides which deletions are old, so `-force` does not skip this.
-async fn check_clock(admin: &Admin) -> Result {
-    let clocks =
-        values::status(&admin.agent).await.map_err(failed("Error"))?.unwrap_or_default().wrong_clocks;
+fn check_clock(admin: &Admin, store: &values::Status) -> Result {
+    let clocks = &store.wrong_clocks;
     let mut peers =
         admin.status.members().filter(|it| it.is_alive() && it.name != admin.status.node).peekable();
 

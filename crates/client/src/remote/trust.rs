@@ -27,6 +27,8 @@ pub struct Status {
     /// The name of the agent.
     pub node: String,
     pub possibly_stale: bool,
+    /// Whether members have failed while no peer answered, so that they may well be running.
+    pub is_cut_off: bool,
     pub role_stamps: BTreeMap<String, u64>,
     pub intents: Vec<Intent>,
     /// Those of the agent's gossip keys.

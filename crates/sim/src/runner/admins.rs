@@ -66,6 +66,9 @@ impl Admins<'_> {
         self.wait(SECOND)?;
         self.define_role(0, true);
         self.await_rest(|_, _| Ok(()))?;
+        // As in a roll-out, this lets a member leave the audit mode.
+        self.collect(0);
+        self.wait(SECOND)?;
 
         for round in 0..2 {
             // All members have all values now, so the lost disk has no last copy.

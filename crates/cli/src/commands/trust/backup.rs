@@ -89,6 +89,9 @@ fn parse(text: &str) -> Result<Backup, String> {
     let document: serde_json::Value = serde_json::from_str(text).map_err(|error| describe(text, &error))?;
     match document["format"].as_u64() {
         Some(format) if format == u64::from(FORMAT) => {}
+        None if document.get("records").is_some() => {
+            return Err(format!("its 'format' must be the number {FORMAT}"));
+        }
         Some(format) => {
             return Err(format!("the file has format {format}, and this version reads format {FORMAT}"));
         }

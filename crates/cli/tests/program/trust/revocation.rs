@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{
     RECORDER, assert_fails, field, handled, invitation, invite, keyring, machine, new_cluster, parse,
-    stranger, succeed, trust_list, wait_printed, wait_value, wait_verified, web_member,
+    printed, run, stranger, succeed, trust_list, wait_printed, wait_value, wait_verified, web_member,
 };
 
 #[test]
@@ -24,7 +24,7 @@ fn revoked_machine_loses_the_key_under_each_name_and_its_values_stay() {
 
     let text = succeed(&ops, "revoke web-2 -force");
     assert!(text.contains("Kept 1 value that it has written; check them:\n    status/web/2\n"), "{text}");
-    assert!(text.contains("replaced the key on 2 members") && text.contains(": spare\n"), "{text}");
+    assert!(text.contains("replaced the key on 2 members") && !text.contains("has the old key"), "{text}");
 
     let new_keys = keyring(&ops);
     assert!(new_keys.len() == 1 && new_keys != old_keys);
@@ -44,7 +44,7 @@ fn revoked_machine_loses_the_key_under_each_name_and_its_values_stay() {
 }
 
 #[test]
-fn revocation_fails_while_a_member_is_down_and_a_second_run_completes_it() {
+fn revocation_finishes_while_a_member_is_down_and_can_be_repeated() {
     let ops = new_cluster(json!({}));
     let mut honest = web_member(&ops, "web-1", json!({}));
     let stolen = web_member(&ops, "web-2", json!({}));
@@ -53,11 +53,11 @@ fn revocation_fails_while_a_member_is_down_and_a_second_run_completes_it() {
 
     honest.kill_after_probe_by(&ops);
     ops.wait_status("web-1", "failed");
-    let text =
-        assert_fails(&ops, "revoke web-2", "The machine has no rights, but can still read all gossip.");
-    assert!(text.contains("Error: web-1: "), "{text}");
+    let output = run(&ops, "revoke web-2");
+    let text = printed(&output);
+    assert!(output.status.success() && text.contains("until they are back: web-1"), "{text}");
     assert_eq!(trust_list(&ops)["revoked"], json!([id]));
-    assert_eq!(keyring(&ops), old_keys);
+    assert_ne!(keyring(&ops), old_keys);
 
     honest.start(&[]);
     wait_verified(&honest, "ops");

@@ -7,6 +7,9 @@ use serfdom_proto::swim::CommandId;
 use crate::check::{Verdict, ensure};
 use crate::{NodeIndex, Sim};
 
+/// The longest wait of a write for its copies, in nanoseconds.
+const WRITE_TIMEOUT: u64 = 5_000_000_000;
+
 #[derive(Default)]
 pub(super) struct Ledger {
     /// By serial.
@@ -18,6 +21,8 @@ struct Attempt {
     key: String,
     is_deletion: bool,
     began: u64,
+    /// Until then it can be repeated above a later write, because the two overlap.
+    ended: u64,
     signer: u64,
     /// The processes that had the revocation of the signer when the write began.
     forewarned: Vec<(NodeIndex, u32)>,
@@ -47,6 +52,7 @@ impl Ledger {
             key,
             is_deletion,
             began,
+            ended: began + WRITE_TIMEOUT,
             signer,
             forewarned,
             holders: Vec::new(),
@@ -55,8 +61,12 @@ impl Ledger {
 
     pub(super) fn record_event(&mut self, sim: &Sim, at: NodeIndex, event: &Event) -> Verdict {
         match event {
-            Event::Done { id, outcome: Outcome::Ok } => {
-                if let Some(write) = self.writes.iter_mut().find(|write| write.command == *id) {
+            Event::Done { id, outcome } => {
+                let Some(write) = self.writes.iter_mut().find(|write| write.command == *id) else {
+                    return Ok(());
+                };
+                write.ended = sim.now().as_nanos();
+                if *outcome == Outcome::Ok {
                     let has_it = |at: &NodeIndex| {
                         sim.state_disk(*at).entry(&write.key).is_some_and(|it| it.time >= write.began)
                     };
@@ -91,8 +101,11 @@ impl Ledger {
             }
 
             let key = &write.key;
-            let is_deleted = self.writes[serial..].iter().any(|later| later.is_deletion && later.key == *key);
-            let serves = |at: &NodeIndex| shown(sim, *at, key).map_or(is_deleted, |shown| shown >= serial);
+            let may_win = |other: &Attempt| other.key == *key && other.ended > write.began;
+            let is_deleted = self.writes.iter().any(|other| other.is_deletion && may_win(other));
+            let serves = |at: &NodeIndex| {
+                shown(sim, *at, key).map_or(is_deleted, |shown| may_win(&self.writes[shown]))
+            };
             ensure!(members.iter().any(serves), members.to_vec(), "write {serial} of '{key}' is lost");
 
             for &at in members.iter().filter(|at| !serves(at)) {

@@ -18,6 +18,9 @@ use crate::swim::{CommandId, Instant, Name, Peer};
 /// A comparison ends after this time without progress.
 const PATIENCE: Duration = Duration::from_secs(3);
 
+/// The same for a collection that would fail then. A slow peer shows no progress while it verifies signatures.
+const LONG_PATIENCE: Duration = Duration::from_secs(15);
+
 /// No bucket agrees until the peers have repaired from each other, so it waits a further second for this many entries.
 const ENTRIES_PER_SECOND: usize = 2000;
 
@@ -63,7 +66,8 @@ impl Values {
             comparison.add(cx, peer);
         }
 
-        let patience = PATIENCE + Duration::from_secs((index.len() / ENTRIES_PER_SECOND) as u64);
+        let base = if write.is_collection() && !write.is_forced { LONG_PATIENCE } else { PATIENCE };
+        let patience = base + Duration::from_secs((index.len() / ENTRIES_PER_SECOND) as u64);
         let end = (!write.is_collection()).then(|| cx.now() + TIME_MAX);
         self.preparations.push(Preparation { command, comparison, write, peers, patience, end });
     }
