@@ -4,11 +4,7 @@
 //! a healthy service out of service discovery, so it waits for their results. Its gossip ports are bound meanwhile:
 //! peers declare a member with closed ports failed at once, and a silent one only after a suspicion.
 
-use std::fs::DirBuilder;
-use std::io;
 use std::net::SocketAddr;
-#[cfg(unix)]
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -344,24 +340,13 @@ fn prepare_files(config: &Config) -> Result<(), StartError> {
 
     let keys = &config.node.serf.gossip.keys;
     if keyring::is_missing(path) {
-        create_data_dir(config)
-            .and_then(|()| serfdom::write_keyring(path, keys))
+        serfdom::Settings::create_keyring(path, &config.node)
             .map_err(|source| StartError::Keyring { path: path.to_owned(), source })?;
         log::info!(target: "agent", "Created keyring with the configured key in {file}");
     } else {
         log::info!(target: "agent", "Restored keyring with {} keys from {file}", keys.len());
     }
     Ok(())
-}
-
-/// The node creates the data directory too, but only after the keyring, which may be in it.
-fn create_data_dir(config: &Config) -> io::Result<()> {
-    let Some(directory) = &config.node.data_dir else { return Ok(()) };
-
-    let mut builder = DirBuilder::new();
-    #[cfg(unix)]
-    builder.mode(0o700);
-    builder.recursive(true).create(directory)
 }
 
 fn check_open_files(config: &Config) {

@@ -16,8 +16,6 @@ use super::value_type::ValueType;
 use super::values::Settings;
 use crate::text::{self, variable};
 
-const KEY_FILE: &str = "SERF_ENCRYPT_KEY_FILE";
-
 impl Row {
     /// Why a variable with this text is ignored, and no error. Release 0.1.0 did not read `SERF_SITE` and `SERF_ZONE`, so a
     /// machine may have them for another purpose.
@@ -42,11 +40,14 @@ impl Settings {
         all: impl Iterator<Item = (OsString, OsString)>,
     ) -> Result<Self, SettingsError> {
         let mut all: Vec<_> = all.filter(|(_, value)| !value.is_empty()).collect();
-        if all.iter().any(|(name, _)| name == "SERF_ENCRYPT_KEY")
-            && all.iter().any(|(name, _)| name == KEY_FILE)
-        {
-            self.ignore(KEY_FILE, "SERF_ENCRYPT_KEY is set");
-            all.retain(|(name, _)| name != KEY_FILE);
+        for row in table::rows().filter(|row| row.is_secret) {
+            let direct = format!("SERF_{}", row.variable_name());
+            let file = format!("{direct}_FILE");
+            let is_set = |wanted: &str| all.iter().any(|(name, _)| name == wanted);
+            if is_set(&direct) && is_set(&file) {
+                self.ignore(&file, &format!("{direct} is set"));
+                all.retain(|(name, _)| name != file.as_str());
+            }
         }
 
         for (name, value) in all {
@@ -67,7 +68,7 @@ impl Settings {
         let text = value.map(|written| row.variable_text(written)).ok_or(ValueError::NotUtf8);
         match (row.effect, text) {
             (Effect::Field(_), path) if names_file => self.add(row, row.key, read_secret(path?)?)?,
-            (Effect::Field(_) | Effect::Join(_), Ok("")) | (Effect::Ignored, _) => {}
+            (Effect::Field(_) | Effect::Join(_), Ok("")) => {}
             (Effect::Field(field), text) => self.field_variable(row, field, name, text?)?,
             (Effect::Join(_), Ok(text)) => self.add_or_warn(row, name, join_value(row, text)),
             (Effect::Join(_), Err(error)) => self.warn(name, error),

@@ -56,6 +56,11 @@ pub(super) enum ValueError {
     KeyEncoding,
     #[error("must be a key of 16, 24 or 32 bytes in base64, not {0}")]
     KeyLength(usize),
+    #[cfg(feature = "trust")]
+    #[error("is invalid: {0}; use the file that `serf invite` has printed")]
+    Identity(crate::trust::TrustError),
+    #[error("this build cannot enforce roles; enable the feature 'trust' of serfdom")]
+    NeedsTrust,
     #[error("unknown key; see Settings::keys")]
     UnknownKey,
     #[error("only the agent supports this key; {remedy}")]

@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::error::{SettingsError, ValueError};
-use super::row::Effect;
+use super::row::{AGENT_ONLY, Effect};
 use super::values::Settings;
 use super::{removed, table};
 use crate::text::{self, json};
@@ -74,20 +74,24 @@ impl Settings {
             self.warn(place, warning);
             return Ok(());
         }
+
+        let is_set = !value.is_null() && value != "";
         // All objects but `gossip` concern only the agent.
         if table::objects().iter().any(|object| object.eq_ignore_ascii_case(key)) {
+            if is_set {
+                self.ignore(place, AGENT_ONLY);
+            }
             return Ok(());
         }
 
         let row = table::find(key).filter(|row| row.is_gossip() || !key.contains('.'));
         let row = row.ok_or(ValueError::UnknownKey)?;
-        let is_set = !value.is_null() && value != "";
         match row.effect {
             Effect::Field(_) => self.add(row, place, value)?,
             Effect::Join(_) => self.add_or_warn(row, place, value),
-            Effect::Warning(reason) if is_set && value.is_string() => self.ignore(place, reason),
+            Effect::Warning(reason) if is_set => self.ignore(place, reason),
             Effect::Error(remedy) if is_set => return Err(ValueError::AgentOnly { remedy }),
-            Effect::Ignored | Effect::Warning(_) | Effect::Error(_) => {}
+            Effect::Warning(_) | Effect::Error(_) => {}
         }
         Ok(())
     }

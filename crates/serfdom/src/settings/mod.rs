@@ -4,6 +4,7 @@ mod environment;
 mod error;
 mod field;
 mod file;
+mod invitation;
 mod join;
 mod node;
 mod parse;

@@ -1,7 +1,7 @@
 //! The configuration of a node from its settings.
 
 use std::fmt;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,17 +10,19 @@ use serde_json::Value;
 use super::error::{SettingsError, after_colon};
 use super::file::read;
 use super::values::Settings;
-use super::{parse, table};
+use super::{invitation, parse, table};
 use crate::config::Config;
 use crate::duration::GoDuration;
 use crate::store::keyring::write_keyring;
+use crate::store::state::create_directory;
 use crate::text::{self, json};
 
 impl Settings {
     /// Applies the settings to their profile. The default profile is `lan`, and the default name is the host name.
     ///
     /// # Errors
-    /// Two values contradict each other, or the keyring file cannot be read. Other conflicts fail the node's start.
+    /// Two values contradict each other, or the keyring file cannot be read or created. Other conflicts fail the
+    /// node's start.
     pub fn config(&self) -> Result<Config, SettingsError> {
         for warning in self.warnings() {
             log::warn!(target: "serf", "{warning}");
@@ -32,6 +34,7 @@ impl Settings {
         let mut config = profile.map_err(|reason| SettingsError::new("profile", reason))?;
         self.apply(&mut config)?;
         self.keyring(&mut config)?;
+        invitation::log_warnings(&config);
         Ok(config)
     }
 
@@ -72,18 +75,40 @@ impl Settings {
         Err(SettingsError::new(place.map_or("gossip", String::as_str), reason))
     }
 
-    /// Reads the keyring file, which the node itself only writes. Creates it if `keyring_create` is set.
+    /// Creates a keyring file with the keys of a configuration. The data directory comes first, as it may hold the file.
+    ///
+    /// # Errors
+    /// One of them cannot be written.
+    #[doc(hidden)]
+    pub fn create_keyring(path: &Path, config: &Config) -> io::Result<()> {
+        if let Some(directory) = &config.data_dir {
+            create_directory(directory)?;
+        }
+        write_keyring(path, &config.gossip.keys)
+    }
+
+    /// Reads the keyring file, which the node itself only writes. Creates it for `keyring_create`, or for an invitation.
     fn keyring(&self, config: &mut Config) -> Result<(), SettingsError> {
-        let (Some(path), Some((place, _))) = (&config.keyring_file, self.values.get("keyring_file")) else {
+        let mut create = self.get("keyring_create") == Some(&Value::Bool(true));
+        let text_of = |key: &str| self.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
+        if let Some(path) = Self::invitation_keyring(text_of) {
+            config.keyring_file = Some(path);
+            create = true;
+        }
+
+        let source = self.values.get("keyring_file").or_else(|| self.values.get("data_dir"));
+        let (Some(path), Some((place, _))) = (&config.keyring_file, source) else {
+            if create {
+                log::warn!(target: "serf", "keyring_create: has no effect without 'keyring_file'");
+            }
             return Ok(());
         };
         let failed =
             |reason: &dyn fmt::Display| SettingsError::new(place, format!("{}: {reason}", path.display()));
-        let create = self.get("keyring_create") == Some(&Value::Bool(true));
         let keys = &mut config.serf.gossip.keys;
         let text = match read(path) {
             Err(reason) if reason.kind() == ErrorKind::NotFound && create && !keys.is_empty() => {
-                return write_keyring(path, keys).map_err(|reason| failed(&reason));
+                return Self::create_keyring(path, config).map_err(|reason| failed(&reason));
             }
             content => text::decode(&content.map_err(|reason| failed(&reason))?).text,
         };

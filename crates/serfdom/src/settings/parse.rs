@@ -78,3 +78,14 @@ pub(super) fn key(text: &str) -> Result<Key, ValueError> {
     let bytes = bytes.map_err(|_| ValueError::KeyEncoding)?;
     Key::new(&bytes).map_err(|_| ValueError::KeyLength(bytes.len()))
 }
+
+#[cfg(feature = "trust")]
+pub(super) fn identity(config: &mut Config, text: &str) -> Result<(), ValueError> {
+    config.credential = Some(crate::trust::read_credential(text).map_err(ValueError::Identity)?);
+    Ok(())
+}
+
+#[cfg(not(feature = "trust"))]
+pub(super) fn identity(_: &mut Config, _: &str) -> Result<(), ValueError> {
+    Err(ValueError::NeedsTrust)
+}

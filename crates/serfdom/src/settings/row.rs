@@ -11,6 +11,9 @@ use crate::address::variable_items;
 use crate::config::Config;
 use crate::text::{clean, json, variable};
 
+/// The usual reason of an [`Effect::Warning`].
+pub(super) const AGENT_ONLY: &str = "only the agent uses it";
+
 /// All facts about one key of a configuration.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -75,9 +78,7 @@ pub(super) enum Effect {
     Field(Field),
     /// It sets the joins. An invalid value is only a warning, because the program may make its joins itself.
     Join(JoinSetter),
-    /// Nothing: it concerns only the agent.
-    Ignored,
-    /// Nothing, but the program may rely on it. The text is the reason, for a warning.
+    /// Nothing but a warning, because the program may rely on it. The text is the reason.
     Warning(&'static str),
     /// It is an error, because the node would differ from an agent's node. The text is the remedy.
     Error(&'static str),
@@ -101,7 +102,7 @@ pub(super) const fn agent(key: &'static str, value_type: ValueType, help: &'stat
         is_for_commands: false,
         // Otherwise `false` could not replace an earlier `true`.
         zero_is_value: matches!(value_type, ValueType::Boolean),
-        effect: Effect::Ignored,
+        effect: Effect::Warning(AGENT_ONLY),
         is_strict: false,
     }
 }
@@ -241,7 +242,7 @@ impl Row {
         match self.effect {
             Effect::Field(field) => field.set(config, value, self.rules()),
             Effect::Join(set) => set(config, value),
-            Effect::Ignored | Effect::Warning(_) | Effect::Error(_) => Ok(()),
+            Effect::Warning(_) | Effect::Error(_) => Ok(()),
         }
     }
 

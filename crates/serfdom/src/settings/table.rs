@@ -105,16 +105,16 @@ pub static GROUPS: &[Group] = &[
         node("node_name", Text("string", |c, name| assign(&mut c.gossip.name, name.into())),
             "name of this node, unique in the cluster; by default, the host name")
             .owner(Owner::Both).verbatim()
-            .flag("node", "NAME", "Use this name for the node. It must be unique in the cluster. Default: the \
-                host name."),
+            .flag("node", "NAME", "The name of this node, which must be unique in the cluster. Default: \
+                the host name."),
         node("tags", Tags,
             "names and values that all members can read; [at most 509 bytes](limits.md#members-and-tags) when encoded")
             .owner(Owner::Both).verbatim().reloads(),
         agent("tags_file", Type::Text, "file that stores tags across restarts; not together with `tags`")
             .verbatim()
             .library_rejects("copy its content to 'tags'")
-            .flag("tags-file", "PATH", "Read tags from this file, and write changes to it. Cannot be combined \
-                with other tags."),
+            .flag("tags-file", "PATH", "Load tags from this file, and save changes to it. You cannot also \
+                set tags elsewhere in the configuration."),
         // This row follows `tags`, so that it overrides them.
         node("role", Text("string", |c, role| assign(c.tags.entry("role".into()).or_default(), role.into())),
             "deprecated: sets the tag `role`").owner(Owner::Both).verbatim().reloads()
@@ -124,19 +124,19 @@ pub static GROUPS: &[Group] = &[
         node("site", Text("string", |c, name| assign(&mut c.site, Some(name.into()))),
             "[site](../guides/two-sites.md) of this node, such as a datacenter; it becomes the tag `site`")
             .owner(Owner::Both)
-            .flag("site", "NAME", "Place this node in this site, such as a datacenter or a region."),
+            .flag("site", "NAME", "The site that this node is in, such as a datacenter or a region."),
         node("zone", Text("string", |c, name| assign(&mut c.zone, Some(name.into()))),
             "zone of this node within its site; it becomes the tag `zone`")
             .owner(Owner::Both)
-            .flag("zone", "NAME", "Place this node in this zone of its site. Needs -site."),
+            .flag("zone", "NAME", "The zone that this node is in, within its site. Needs -site."),
         agent("site_failover", Type::List, "sites that [local answers](discovery.md#local-answers) add, in this order")
             .reloads()
-            .flag("site-failover", "NAME", "Add this site to local answers if the sites before it have too few \
-                instances. Needs -site."),
+            .flag("site-failover", "NAME", "Fail over to this site when the ones before it have too few \
+                instances for a local lookup. Needs -site."),
         agent("local_minimum", Type::Number, "available instances that a group needs to be the local answer")
             .default("1").reloads()
-            .flag("local-minimum", "N", "Widen a local answer until it has this many available instances. Needs \
-                -site."),
+            .flag("local-minimum", "N", "Make local lookups search further away until they find this many \
+                available instances. Needs -site."),
     ] },
     Group { title: "Network", rows: &[
         node("bind", Text("address", parse::bind),
@@ -152,36 +152,38 @@ pub static GROUPS: &[Group] = &[
         node("advertise", Text("address", parse::advertise),
             "address at which other members reach this node, if it differs from the bound address")
             .owner(Owner::Agent)
-            .flag("advertise", "ADDRESS", "Announce this address to other members. Default: the bound address."),
+            .flag("advertise", "ADDRESS", "Tell other members to reach this node at this address, for \
+                example behind NAT. Default: the bind address."),
         node("profile", Text("lan, wan, local or fast", |_, name| parse::profile(name, "").map(drop)),
             "timings: `lan`, `wan`, `local` (one machine) or [`fast`](#the-profile-fast)")
             .owner(Owner::Agent).default("lan")
-            .flag("profile", "PROFILE", "Use the timings for this network: lan, wan, local (one machine), or fast \
-                (one rack; detects failures within a second; must be set on all nodes)."),
+            .flag("profile", "PROFILE", "Tune the timings for your network: lan, wan, local (one machine) \
+                or fast (one rack). The fast profile detects failures within a second, and must be set on \
+                all nodes."),
     ] },
     Group { title: "Joining", rows: &[
         joins("retry_join", Type::Addresses, join::retry,
             "members to [join in the background](joining.md): addresses, `dnssrv+NAME` or `exec=COMMAND`")
             .reloads()
-            .flag("retry-join", "ADDRESS", "Join this member in the background, and again after all other members \
-                have failed. dnssrv+NAME joins the targets of SRV records, and exec=COMMAND the addresses that a \
-                command prints."),
+            .flag("retry-join", "ADDRESS", "Keep trying to join this member in the background, and start \
+                again if all other members fail. Use dnssrv+NAME to look up SRV records, or exec=COMMAND \
+                to get addresses from a command."),
         joins("retry_interval", Type::Duration, join::retry_interval, "time between these retries, at least 1 s")
             .default("30s")
-            .flag("retry-interval", "DURATION", "Wait this long between attempts of -retry-join, at least 1s."),
+            .flag("retry-interval", "DURATION", "How long to wait between -retry-join attempts, at least 1s."),
         joins("retry_max_attempts", Type::Number, join::retry_max_attempts,
             "failed retries of the first `retry_join` before the agent exits; by default, no limit")
-            .flag("retry-max", "N", "Exit if no address of -retry-join has answered after this many retries. \
-                Default: no limit."),
+            .flag("retry-max", "N", "Give up and exit if -retry-join has not succeeded after this many \
+                retries. Default: no limit."),
         joins("start_join", Type::Addresses, join::start,
             "members to join at the start; the agent exits if none answers")
-            .flag("join", "ADDRESS", "Join this member at startup. The agent exits if no given address answers."),
+            .flag("join", "ADDRESS", "Join this member at startup. The agent exits if none of the addresses answers."),
         joins("replay_on_join", Type::Boolean, join::replay, "deliver user events from before the join")
             .switch("replay", "Also deliver user events that were sent before the join."),
         agent("discover", Type::Text, "cluster name for [multicast DNS](joining.md#multicast-dns)").verbatim()
             .library_warns("only the agent has multicast DNS; set 'retry_join'")
-            .flag("discover", "CLUSTER", "Find members of the cluster with this name by multicast DNS, and join \
-                them."),
+            .flag("discover", "CLUSTER", "Use multicast DNS to find and join other agents that were given \
+                the same cluster name."),
         agent("mdns.interface", Type::Text, "network interface for multicast DNS; by default, `interface`")
             .flag("mdns-iface", "NAME", "Use this network interface for -discover. Default: the interface of \
                 -iface."),
@@ -193,13 +195,13 @@ pub static GROUPS: &[Group] = &[
     Group { title: "Encryption and access", rows: &[
         node("encrypt_key", Text("string", |c, text| assign(&mut c.gossip.keys, vec![parse::key(text)?])),
             "key for gossip: base64 of 16, 24 or 32 bytes, from `serf keygen`").owner(Owner::Agent).secret()
-            .flag("encrypt", "KEY", "Encrypt traffic between members with this key, which `serf keygen` prints. \
-                Other users of this machine can read it in the process list; use -encrypt-file to prevent that."),
+            .flag("encrypt", "KEY", "Encrypt traffic between members with this key from `serf keygen`. \
+                Other users can see it in the process list, so prefer -encrypt-file."),
         node("keyring_file", Text("path", |c, path| assign(&mut c.keyring_file, Some(path.into()))),
             "file that stores keys across restarts; with `encrypt_key` only if `keyring_create` is true")
             .owner(Owner::Both).verbatim()
-            .flag("keyring-file", "PATH", "Read encryption keys from this file, and write changes to it. -encrypt \
-                is then allowed only with 'keyring_create'."),
+            .flag("keyring-file", "PATH", "Load encryption keys from this file, and save changes to it. To \
+                combine it with -encrypt, set 'keyring_create'."),
         node("keyring_create", Fieldless,
             "create a missing `keyring_file` with `encrypt_key`; an existing file overrides `encrypt_key`")
             .owner(Owner::Both),
@@ -210,14 +212,18 @@ pub static GROUPS: &[Group] = &[
         agent("rpc_auth", Type::Text, "token that clients must present").verbatim().secret().for_commands(),
         agent("tokens", Type::Tokens, "[tokens with limited rights](security.md#tokens), from `serf token`; needs `rpc_auth`")
             .reloads(),
-        agent("identity", Type::Text, "secret of this member's [invitation](trust.md), from `serf invite`; needs `data_dir`")
-            .secret(),
-        agent("trust_audit", Type::Boolean, "with `identity`: accept everything, and [count what would be refused](trust.md#turn-it-on-in-a-running-cluster)"),
+        node("identity", Text("string", parse::identity),
+            "secret of this member's [invitation](trust.md), from `serf invite`; needs `data_dir`")
+            .owner(Owner::Agent).secret(),
+        node("trust_audit", Switch(|c| &mut c.trust_audit),
+            "with `identity`: accept everything, and [count what would be refused](trust.md#turn-it-on-in-a-running-cluster)")
+            .owner(Owner::Both),
         agent("tls_cert_file", Type::Text, "PEM file with the certificate for [TLS](security.md#tls) on `http_addr` and `consul_addr`")
             .verbatim().reloads(),
         agent("tls_key_file", Type::Text, "PEM file with the private key of that certificate").verbatim().reloads(),
         agent("disable_remote_maintenance", Type::Boolean, "reject [drains, weights and restarts](security.md#remote-maintenance) that other members request")
-            .reloads().switch("disable-remote-maintenance", "Reject the drains, weights and restarts that other members request."),
+            .reloads().switch("disable-remote-maintenance", "Do not let other members drain this node, \
+                change its weights or restart it."),
     ] },
     Group { title: "Storage", rows: &[
         node("data_dir", Text("path", |c, path| assign(&mut c.data_dir, Some(path.into()))),
@@ -228,8 +234,8 @@ pub static GROUPS: &[Group] = &[
         node("snapshot_path", Text("path", |c, path| assign(&mut c.snapshot_path, Some(path.into()))),
             "file that stores members and clocks across restarts; see [Snapshot](running.md#snapshot)")
             .owner(Owner::Both).verbatim()
-            .flag("snapshot", "PATH", "Save members and event times to this file. After a restart, the agent \
-                rejoins its cluster and delivers no event twice. Default: a file in -data-dir."),
+            .flag("snapshot", "PATH", "Save members and event times to this file, so that the agent can \
+                rejoin after a restart without delivering events twice. Default: a file in -data-dir."),
     ] },
     Group { title: "Services and discovery", rows: &[
         agent("services", Type::Services, "[services](../services.md) of this node, each with its own checks")
@@ -258,8 +264,8 @@ pub static GROUPS: &[Group] = &[
             .flag("consul-config-dir", "PATH", "Read services from Consul's HCL and JSON files in this directory."),
         agent("consul_datacenter", Type::Text, "name of the datacenter in Consul's API and DNS names; `site` replaces the default")
             .default("dc1")
-            .flag("consul-datacenter", "NAME", "Use this name for the datacenter in Consul's API and DNS names. \
-                -site replaces the default."),
+            .flag("consul-datacenter", "NAME", "The datacenter name to use in Consul's API and DNS names. \
+                If you set -site, that becomes the default."),
     ] },
     Group { title: "Events and queries", rows: &[
         agent("event_handlers", Type::Handlers,
@@ -289,8 +295,8 @@ pub static GROUPS: &[Group] = &[
         node("broadcast_timeout", Time(Duration::ZERO, Duration::MAX, |c| &mut c.broadcast_timeout),
             "how long a leave, a forced leave or a change of tags waits until it has spread; at least 1 s")
             .owner(Owner::Both).default("5s")
-            .flag("broadcast-timeout", "DURATION", "Wait at most this long until a leave or a change of tags has \
-                reached other members, at least 1s."),
+            .flag("broadcast-timeout", "DURATION", "How long to wait for a leave or a tag change to reach \
+                other members, at least 1s."),
         node("reconnect_interval", Time(Duration::ZERO, Duration::MAX, |c| &mut c.reconnect_interval),
             "time between attempts to reach a failed member"),
         node("reconnect_timeout", Time(Duration::ZERO, Duration::MAX, |c| &mut c.reconnect_timeout),

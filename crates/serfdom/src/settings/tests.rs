@@ -12,6 +12,7 @@ use super::field::Field::{self, *};
 use super::field::brief;
 use super::file::FILE_MAX;
 use super::row::{Effect, Row};
+use super::value_type::ValueType;
 use super::{Settings, SettingsError, parse, table};
 use crate::config::Config;
 use crate::testing::Directory;
@@ -65,6 +66,7 @@ fn agent_file_configures_a_node() {
 /// The rows that set a field, each with that field.
 fn fields() -> impl Iterator<Item = (&'static Row, Field)> {
     table::rows().filter_map(|row| match row.effect {
+        _ if matches!(row.key, "identity" | "trust_audit") && !cfg!(feature = "trust") => None,
         Effect::Field(field) => Some((row, field)),
         _ => None,
     })
@@ -82,6 +84,11 @@ fn sample(key: &str, field: Field) -> (Value, String) {
         Size(min, max, _) | Factor(min, max, _) => other(min.into(), max.into()),
         Switch(_) | Off(_) | Fieldless => (default != Some(true.into())).into(),
         Tags => return (json!({"a": "b", "c": ""}), "a=b, c=".to_owned()),
+        #[cfg(feature = "trust")]
+        Text(..) if key == "identity" => {
+            let admin = crate::trust::generate_admin_key().unwrap();
+            crate::trust::create_credential(&admin, "n", "web").unwrap().to_text().as_str().into()
+        }
         Text(..) | List(..) => {
             let text = match key {
                 "profile" => "fast",
@@ -119,10 +126,12 @@ fn only_secrets_can_come_from_a_file() {
 }
 
 #[test]
-fn keys_of_the_agent_are_ignored_but_their_typos_are_not() {
-    let plain = table::rows().filter(|row| matches!(row.effect, Effect::Ignored) && !row.key.contains('.'));
+fn keys_of_the_agent_are_warnings_and_their_typos_are_errors() {
+    let plain =
+        table::rows().filter(|row| matches!(row.effect, Effect::Warning(_)) && !row.key.contains('.'));
     for key in plain.map(|row| row.key).chain(["mdns"]) {
-        assert_eq!(Settings::new().json(&json!({key: "x"}).to_string()), Ok(Settings::new()), "{key}");
+        let settings = Settings::new().json(&json!({key: "x"}).to_string()).unwrap();
+        assert_eq!((settings.values.len(), settings.warnings().len()), (0, 1), "{key}");
         assert!(Settings::new().set(key, "x").is_err(), "{key}");
         assert!(Settings::keys().iter().all(|setting| setting.key != key), "{key}");
 
@@ -133,6 +142,44 @@ fn keys_of_the_agent_are_ignored_but_their_typos_are_not() {
         );
     }
     assert_eq!(error(r#"{"mdns.interface": "lo"}"#), "mdns.interface: unknown key; see Settings::keys");
+}
+
+#[test]
+fn no_key_or_variable_is_dropped_silently() {
+    for row in table::rows() {
+        let (value, text) = match (row.effect, row.value_type) {
+            (Effect::Field(field), _) => sample(row.key, field),
+            (_, ValueType::Boolean) => (json!(true), "true".into()),
+            (_, ValueType::Number) => (json!(7), "7".into()),
+            (_, ValueType::Text | ValueType::Duration) => (json!("7s"), "7s".into()),
+            _ => (json!(["a"]), "a".into()),
+        };
+        let file = row.key.rsplit('.').fold(value, |value, key| json!({key: value}));
+        let variable = (format!("SERF_{}", row.variable_name()).into(), text.into());
+
+        for result in
+            [Settings::new().json(&file.to_string()), Settings::new().variables([variable].into_iter())]
+        {
+            match result {
+                Ok(settings) => {
+                    assert_eq!(settings.get(row.key).is_some(), settings.warnings().is_empty(), "{}", row.key)
+                }
+                Err(error) => {
+                    let lacks_feature = !cfg!(feature = "trust") && error.reason.contains("feature 'trust'");
+                    assert!(lacks_feature || matches!(row.effect, Effect::Error(_)), "{error}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn invitation_needs_the_feature_trust() {
+    for text in [r#"{"identity": "x"}"#, r#"{"trust_audit": true}"#] {
+        let names_feature =
+            Settings::new().json(text).is_err_and(|error| error.reason.contains("feature 'trust'"));
+        assert_eq!(names_feature, !cfg!(feature = "trust"), "{text}");
+    }
 }
 
 #[test]

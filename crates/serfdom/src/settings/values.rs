@@ -18,7 +18,10 @@ use crate::config::Config;
 /// The keys are those of the agent's configuration files that concern a node, such as `node_name`, `bind`,
 /// `profile`, `tags`, `encrypt_key` or `gossip.probe_interval`; see [`Settings::keys`]. `start_join`, `retry_join`,
 /// `retry_interval` and `retry_max_attempts` set [`Config::join`], and `replay_on_join` sets `replay_events`. An agent's
-/// file can be used unchanged: keys that only concern the agent are ignored.
+/// file can be used unchanged: keys that only concern the agent cause a [warning](Settings::warnings).
+///
+/// With a file from `serf invite`, the node enforces roles, and keeps its keyring in `data_dir`. That needs the feature
+/// `trust`. Without it, `identity` and `trust_audit` are errors.
 ///
 /// The variable for a key has the prefix `SERF_`, capital letters, and an underscore for the dot:
 /// `SERF_NODE_NAME`, `SERF_GOSSIP_PROBE_INTERVAL`. Tags have the form `SERF_TAGS=role=web,rack=7`, and lists
@@ -130,11 +133,14 @@ impl Settings {
                     return Ok(());
                 }
                 row.apply(&mut config, &value)?;
+                if config.trust_audit && !cfg!(feature = "trust") {
+                    return Err(ValueError::NeedsTrust);
+                }
                 value = field.get(&mut config).unwrap_or(value);
             }
             Effect::Join(_) if value.is_null() || value == "" => return Ok(()),
             Effect::Join(_) => row.apply(&mut config, &value)?,
-            Effect::Ignored | Effect::Warning(_) | Effect::Error(_) => return Err(ValueError::UnknownKey),
+            Effect::Warning(_) | Effect::Error(_) => return Err(ValueError::UnknownKey),
         }
 
         self.insert(row.key, place.to_owned(), value);

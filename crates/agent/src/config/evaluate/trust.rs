@@ -1,7 +1,5 @@
 //! The settings `identity` and `trust_audit`.
 
-use std::path::Path;
-
 use serfdom::ConfigError;
 use serfdom::trust::{TrustError, read_credential};
 
@@ -9,30 +7,23 @@ use crate::config::collector::Collector;
 use crate::config::diagnostic::Kind;
 use crate::config::settings::Settings;
 
-/// The name of the keyring in the data directory.
-const KEYRING_FILE: &str = "keyring";
-
-/// An invitation has only the first gossip key. A revocation replaces it, so a file must store the later ones.
 pub(super) fn set_default_keyring(collector: &Collector, settings: &mut Settings) {
-    let [identity, data_dir] = ["identity", "data_dir"].map(|key| collector.values().get::<String>(key));
-    if identity.is_empty() || settings.encrypt_key.is_empty() {
-        return;
+    if let Some(path) = serfdom::Settings::invitation_keyring(|key| collector.values().get(key)) {
+        settings.keyring_file = path.display().to_string();
+        settings.keyring_create = true;
     }
+}
 
-    if settings.keyring_file.is_empty() && !data_dir.is_empty() {
-        settings.keyring_file = Path::new(&data_dir).join(KEYRING_FILE).display().to_string();
+fn warn(collector: &mut Collector, node: &serfdom::Config) {
+    if let Some((key, text)) = serfdom::Settings::invitation_warning(node) {
+        collector.warn(key, text);
     }
-    settings.keyring_create = !settings.keyring_file.is_empty();
 }
 
 pub(super) fn evaluate(collector: &mut Collector, settings: &Settings, node: &mut serfdom::Config) {
     let identity: String = collector.values().get("identity");
-    node.serf.trust_audit = collector.values().get("trust_audit");
     if identity.is_empty() {
-        if node.serf.trust_audit {
-            collector.warn("trust_audit", "has no effect without 'identity'");
-        }
-        return;
+        return warn(collector, node);
     }
 
     match read_credential(&identity) {
@@ -51,9 +42,7 @@ pub(super) fn evaluate(collector: &mut Collector, settings: &Settings, node: &mu
             "Invalid identity: the agent has no data directory, so a restart would undo each revocation";
         collector.reject("identity", text, "set -data-dir or 'data_dir'");
     }
-    if settings.encrypt_key.is_empty() && settings.keyring_file.is_empty() {
-        collector.warn("identity", "gossip is not encrypted, so a revoked machine can still read everything");
-    }
+    warn(collector, node);
     if let Err(ConfigError::Trust(error)) = node.serf.check() {
         let is_name = matches!(error, TrustError::WrongName { .. });
         let remedy = if is_name { "set a name that fits with -node, or invite this machine" } else { "" };

@@ -160,7 +160,8 @@ impl DataDir {
         let Some(last) = self.saved_owner.clone() else {
             let path = self.path.join(OWNER_FILE);
             if path.exists() {
-                let effect = "so a copy of the directory or a new name is not noticed";
+                let effect =
+                    "so the node cannot tell whether the directory was copied or its name has changed";
                 log::warn!(target: "serf", "{} is damaged, unreadable or newer, {effect}", path.display());
             }
             return;
@@ -190,7 +191,8 @@ impl DataDir {
             return;
         }
 
-        let result = "this node does not contact its members. To join them, give it a join address";
+        let result =
+            "this node will not contact the members listed there. To join them, give it a join address";
         log::warn!(target: "serf", "{} is a copy of the data directory of another node; {result}", self.path.display());
     }
 
@@ -367,7 +369,7 @@ pub(crate) fn read(directory: &Path) -> Result<(Stored, Option<DataDirError>), D
 }
 
 /// Creates a directory and its parents, for this user only. An existing directory keeps its mode.
-fn create(directory: &Path) -> io::Result<()> {
+pub(crate) fn create(directory: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = directory.ancestors().take_while(|path| !path.exists()).collect();
 
     let mut builder = DirBuilder::new();

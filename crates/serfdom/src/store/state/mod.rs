@@ -27,6 +27,8 @@ use serfdom_proto::serf::state::Stored;
 use serfdom_proto::wire::encrypt::Key;
 use tokio::sync::mpsc;
 
+#[cfg(feature = "config")]
+pub(crate) use self::directory::create as create_directory;
 pub(crate) use self::directory::{DataDir, Options, is_copy, read};
 pub use self::error::DataDirError;
 pub(crate) use self::file::OnDamage;
@@ -137,7 +139,7 @@ async fn write_additions(
 
         if is_rewrite_due && let Err(error) = change(&directory, runtime, DataDir::rewrite).await {
             let failure = describe("rewrite", &path, &error);
-            log::warn!(target: "serf", "{failure}. The file keeps its content, and grows until then");
+            log::warn!(target: "serf", "{failure}. Nothing is lost, but the file will keep growing until then");
         }
     }
 
