@@ -272,7 +272,7 @@ fn cut_keys<'a>(values: &'a [SharedValue], prefix: &str, separator: &str) -> Vec
     keys
 }
 
-/// Clients retry after 500, so only errors that can pass get it.
+/// Clients retry after 500 and 503, so only errors that can pass get those.
 fn value_error(error: ValueError) -> ApiError {
     let status = match error {
         ValueError::State(StateError::KeyLength(_)) => StatusCode::BAD_REQUEST,
@@ -282,6 +282,9 @@ fn value_error(error: ValueError) -> ApiError {
             | StateError::TooManyKeys
             | StateError::TooManyDeletions,
         ) => StatusCode::PAYLOAD_TOO_LARGE,
+        ValueError::Node(Error::Failed(Failure::Trust(ref cause))) if cause.is_early() => {
+            StatusCode::SERVICE_UNAVAILABLE
+        }
         ValueError::Node(Error::Failed(Failure::Trust(_))) => StatusCode::FORBIDDEN,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };

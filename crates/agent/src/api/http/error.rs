@@ -41,6 +41,7 @@ pub(super) fn node_error(error: Error) -> ApiError {
     match error {
         Error::Closed(_) | Error::Failed(Failure::Shutdown) => unavailable(Closed),
         Error::Failed(Failure::TooManyQueries) => unavailable(error),
+        Error::Failed(Failure::Trust(cause)) if cause.is_early() => try_later(cause),
         Error::Failed(Failure::Trust(_)) => forbidden(error),
         _ => bad_request(error),
     }
