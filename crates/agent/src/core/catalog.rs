@@ -6,7 +6,8 @@ mod warnings;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serfdom::proto::serf::Readiness;
-use serfdom::{Condition, Member, Serf};
+use serfdom::trust::Right;
+use serfdom::{Condition, Member, Name, Serf};
 use serfdom_client::remote::services::Selection;
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -175,6 +176,20 @@ impl LiveCatalog {
                 Ok(()) = locality.changed() => Ok(()),
             }
         }
+    }
+
+    /// Whether the tag `KEY=SERVICE` may put a member among the instances of an announced service. A wildcard for tags
+    /// is not enough, because it would open all services.
+    pub(crate) fn may_serve_by_tag(&self, member: &Name, key: &str, service: &str) -> bool {
+        let trust = self.serf.trust();
+        if !trust.is_enforcing() {
+            return true;
+        }
+
+        let Some(Ok(verified)) = trust.member(member) else { return false };
+        let tag = format!("{key}={service}");
+        verified.role.allows(Right::Service, service.as_bytes())
+            || verified.role.patterns().any(|pattern| pattern == (Right::Tag, tag.as_str()))
     }
 
     pub(crate) fn round_trips(&self) -> RoundTrips {

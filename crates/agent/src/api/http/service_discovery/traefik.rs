@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
+use serfdom::Name;
 use serfdom::proto::trees::CollectTree;
 use utoipa::IntoParams;
 
@@ -91,24 +92,36 @@ pub(in crate::api::http) async fn traefik_services(
     let endpoints = Endpoints::parse(&r#where, port.as_deref().unwrap_or("http"))?;
     let selection = service_selection(service, tag, local)?;
     if selection.is_some() && (by.is_some() || port.is_some()) {
-        return Err(bad_request("'by' and 'port' select members; remove them, or else 'service' and 'tag'"));
+        return Err(bad_request(
+            "'by' and 'port' only apply to members; either remove them, or remove 'service' and 'tag'",
+        ));
     }
     let catalog = catalog_with_services(&cx, &selection.clone().unwrap_or_default()).await?;
 
+    let live = cx.core().catalog().clone();
     let build = move || {
         Json(match selection {
             Some(selection) => {
                 let instances = selected_on(&selection, &catalog, |node| endpoints.selector.selects(node));
                 document(&by_service(instances), &Roles::new())
             }
-            None => with_roles(&catalog, &endpoints, by.as_deref().unwrap_or("role")),
+            None => {
+                let by = by.as_deref().unwrap_or("role");
+                with_roles(&catalog, &endpoints, by, |member, name| live.may_serve_by_tag(member, by, name))
+            }
         })
     };
     cx.expensive_on_thread(build).await
 }
 
-/// The document with the announced services, and the members that have the tag `by`.
-fn with_roles(catalog: &Catalog, endpoints: &Endpoints, by: &str) -> Document {
+/// The document with the announced services, and the members that have the tag `by`. `may_serve` decides whether
+/// such a member joins an announced service of that name.
+fn with_roles(
+    catalog: &Catalog,
+    endpoints: &Endpoints,
+    by: &str,
+    may_serve: impl Fn(&Name, &str) -> bool,
+) -> Document {
     let announced = AnnouncedNames::of(catalog);
     let instances =
         catalog.instances(|node, service| announced.includes(service) && endpoints.selector.selects(node));
@@ -118,6 +131,9 @@ fn with_roles(catalog: &Catalog, endpoints: &Endpoints, by: &str) -> Document {
     for node in catalog.nodes() {
         let Some(name) = node.tags.get(by).filter(|name| is_hostname(name)) else { continue };
         let Some(target) = endpoints.of(node) else { continue };
+        if services.contains_key(&name.to_ascii_lowercase()) && !may_serve(&node.id, name) {
+            continue;
+        }
         let targets = roles.entry(name).or_default();
 
         // An instance replaces its own member only, so the members of a role can change to a service one by one.
@@ -184,7 +200,7 @@ mod tests {
 
     fn servers(lines: &[&str], name: &str) -> Value {
         let endpoints = Endpoints::parse("", "http").expect("valid parameters");
-        let document = json!(with_roles(&catalog(lines), &endpoints, "role"));
+        let document = json!(with_roles(&catalog(lines), &endpoints, "role", |_, _| true));
         document["http"]["services"][name]["loadBalancer"]["servers"].clone()
     }
 

@@ -1,0 +1,64 @@
+//! Service discovery follows what members have signed, and reads it as their roles do.
+
+use serde_json::json;
+
+use super::{
+    assert_fails, new_cluster, stranger, succeed, wait_printed, wait_value, wait_verified, web_member,
+};
+use crate::harness::dns;
+use crate::harness::host::free_address;
+use crate::harness::http::get;
+use crate::harness::wait::until;
+
+fn resolves(server: &str, name: &str) -> bool {
+    let response = dns::ask(server.parse().expect("an address"), &dns::query(name, dns::A, &[]));
+    dns::outcome(&response).1 > 0
+}
+
+#[test]
+fn wildcard_for_tags_opens_no_other_service() {
+    let (dns, http) = (free_address(), free_address());
+    let ops =
+        new_cluster(json!({"dns_addr": dns, "http_addr": http, "services": [{"name": "shop", "port": 80}]}));
+    succeed(&ops, "trust role web -add -tag=*");
+    let web = web_member(&ops, "web-1", json!({"tags": {"Service": "db", "role": "shop", "port": "5432"}}));
+
+    until("DNS has the member", || resolves(&dns, "shop.role.serf").then_some(()));
+    assert!(!resolves(&dns, "db.service.serf"));
+    assert_fails(&web, "tags -set SERVICE=db", "lacks the right 'service' for 'db'");
+
+    let traefik = || get(&http, "/v1/sd/traefik").body;
+    assert!(traefik().contains(":80") && !traefik().contains(":5432"), "{}", traefik());
+    succeed(&ops, "trust role web -add -tag=role=shop");
+    assert!(traefik().contains(":5432"), "{}", traefik());
+}
+
+#[test]
+fn free_tag_brings_no_other_tag_to_handlers() {
+    let ops = new_cluster(json!({"event_handlers": ["member-join=cat >> joined"]}));
+    let web = web_member(&ops, "web-1", json!({"tags": {"port": "80", "port_x": "1,role=db"}}));
+
+    let joined = until("the handler has run", || Some(ops.read("joined")).filter(|it| it.contains("web-1")));
+    for text in [joined, succeed(&ops, "members")] {
+        assert!(text.contains("port=80") && !text.contains("role=db"), "{text}");
+    }
+    assert_fails(&web, "tags -set port_y=1,role=db", "lacks the right 'tag'");
+}
+
+#[test]
+fn invited_member_returns_to_dns_although_a_stranger_has_its_name() {
+    let dns = free_address();
+    let ops = new_cluster(json!({"dns_addr": dns}));
+    let mut web = web_member(&ops, "web-1", json!({"services": [{"name": "web", "port": 80}]}));
+    succeed(&web, "leave");
+    assert_eq!(web.exit_code(), Some(0));
+
+    let namesake = stranger(&ops, "web-1", json!({"disable_name_resolution": true}));
+    wait_printed(&ops, "members", &namesake.gossip);
+    succeed(&ops, "kv put config/db new");
+    web.start(&[]);
+
+    wait_verified(&ops, "web-1");
+    until("DNS has the service", || resolves(&dns, "web.service.serf").then_some(()));
+    wait_value(&web, "config/db", "new");
+}
