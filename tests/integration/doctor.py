@@ -61,7 +61,7 @@ class Host:
         *findings, summary = result.stdout.splitlines()
         assert result.returncode == bool(findings) and not summary.startswith("Error"), result
         # On a busy test machine, this finding is true without being planted.
-        findings = [line for line in findings if "late for a timer" not in line or line.startswith(wanted)]
+        findings = [line for line in findings if "It stalled for" not in line or line.startswith(wanted)]
         assert len(findings) == len(wanted) and all(map(str.startswith, findings, wanted)), result
         self.lines += findings or [summary]
         return summary
@@ -152,7 +152,7 @@ def keys_differ_or_local_key_is_missing(a, b):
     a.doctor(a.configure(start_join=["10.0.0.2"]), "wrong-key: 10.0.0.2:7946: It requires encryption")
     a.doctor(f"{a.configure(encrypt_key=KEY, gossip={'label': 'blue'})} 10.0.0.2", "wrong-label")
     a.start(encrypt_key=OTHER_KEY, retry_join=["10.0.0.1", "10.0.0.2"])
-    a.doctor("", "wrong-key: 10.0.0.2:7946: It uses another encryption key")
+    a.doctor("", "wrong-key: 10.0.0.2:7946: It uses a different encryption key")
 
 
 @case
@@ -174,12 +174,12 @@ def labels_differ(a, b):
 @case
 def two_nodes_have_one_name(a, b):
     b.start(node_name="a")
-    finding = "duplicate-name: 10.0.0.2:7946: It knows another node with the name of this node"
+    finding = "duplicate-name: 10.0.0.2:7946: It knows of another node with the same name as this one"
     a.doctor(f"{a.configure()} 10.0.0.2", finding)
     a.start()
     a.doctor("10.0.0.2", finding)
     a.run("./serf join 10.0.0.2 || true")
-    a.doctor("", "duplicate-name: a (10.0.0.1:7946): It saw a second address")
+    a.doctor("", "duplicate-name: a (10.0.0.1:7946): It saw two addresses")
 
 
 @case
@@ -252,7 +252,7 @@ def node_gets_no_cpu_time(a, b):
     a.doctor("", "overloaded: b (10.0.0.2:7946): It accepts connections, but does not reply")
     b.doctor("", "overloaded: 127.0.0.1:7373: The agent does not answer")
     b.signal(signal.SIGCONT)
-    b.doctor("", "overloaded: b (10.0.0.2:7946): It was more than 500ms late")
+    b.doctor("", "overloaded: b (10.0.0.2:7946): It stalled for more than 500ms")
     a.lines += b.lines
 
 

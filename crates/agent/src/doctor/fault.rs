@@ -10,8 +10,9 @@ const SAME_LABEL: &str = "Set the same 'gossip.label' on both nodes.";
 const GOSSIP_PORT: &str = "Use the port of its -bind, which is 7946 by default.";
 const CHECK_LOAD: &str = "Check the load, the CPU limit and the swap of its machine.";
 const RESOLVE_FOREIGN: &str =
-    "`serf kv discard` there drops its values, and `serf kv merge` combines both sets.";
-const SET_SITE: &str = "Set 'site' on that node, or the tag site if its agent lacks that setting.";
+    "Run `serf kv discard` there to drop its values, or `serf kv merge` to keep both sets.";
+const SET_SITE: &str =
+    "Set 'site' on that node, or give it a tag named site if its agent has no such setting.";
 const ADVERTISE_THERE: &str = "Set -advertise on that node to an address that all members can reach.";
 
 /// Defines [`Fault`] from rows of `VARIANT: CODE, PROBLEM, REMEDY;`. The texts are format strings.
@@ -41,12 +42,13 @@ faults! {
         "Check the name and its SRV records, and the servers and search domains in /etc/resolv.conf.";
     CommandFailed { error: String, ago: u64 }: "seed-source", "Its last run, {ago}s ago, gave no address: {error}.",
         "Run the command as the agent's user. It must print addresses, and exit with 0.";
-    CommandNotRun: "seed-source", "`serf doctor` runs no command, and has no result of the agent for this one.",
+    CommandNotRun: "seed-source", "`serf doctor` does not run seed commands itself, and has no result from \
+        the agent for this one.",
         "Run the command yourself, and pass one of its addresses to `serf doctor`.";
     Refused: "unreachable", "Its machine refuses connections to this port.",
         "Start its agent and check the port. Remove a member that is gone with `serf force-leave`.";
     Unreachable: "unreachable", "It answers neither UDP nor TCP.",
-        "Check that its machine runs, that firewalls allow this port, and that its -advertise is right.";
+        "Check that its machine is up, that firewalls allow this port, and that its -advertise is right.";
     Replaced: "unreachable", "It has failed, and another member has its address now.",
         "Remove it with `serf force-leave`.";
     TcpBlocked: "tcp-blocked", "It answers UDP, but not TCP.", "Allow TCP to this port in all firewalls on the way.";
@@ -56,34 +58,35 @@ faults! {
         "Allow UDP to port {port} of this machine in all firewalls on the way.";
     PeerHasNoKey: "wrong-key", "It has no encryption key, but this node has one.", "{SAME_KEY}";
     LocalNodeHasNoKey: "wrong-key", "It requires encryption, but this node has no key.", "{SAME_KEY}";
-    KeysDiffer: "wrong-key", "It uses another encryption key than this node.",
+    KeysDiffer: "wrong-key", "It uses a different encryption key from this node.",
         "{SAME_KEY} If that node has a 'keyring_file', the file overrides its 'encrypt_key'.";
     KeyringsDiffer { file: String }: "wrong-key",
-        "It uses another encryption key than this node, whose file {file} overrides 'encrypt_key'.",
+        "It uses a different encryption key from this node, whose file {file} overrides 'encrypt_key'.",
         "Compare `serf keys -list` on both nodes. Stop the agent with the wrong key, write [\"KEY\"] with the right one \
          into its keyring file, and start it.";
     PeerHasNoLabel: "wrong-label", "It has no label, but this node has one.", "{SAME_LABEL}";
-    LabelsDiffer: "wrong-label", "It closes connections without a reply, as an agent with another label does.",
+    LabelsDiffer: "wrong-label", "It closes connections without a reply, which is what an agent with a \
+        different label does.",
         "{SAME_LABEL} If they are the same, check that an agent listens there.";
     RpcPort: "wrong-port", "This is the port for commands, not for gossip.", "{GOSSIP_PORT}";
     OtherProgram: "wrong-port", "The reply from this port is not gossip.", "{GOSSIP_PORT}";
     PeerSilent: "overloaded", "It accepts connections, but does not reply.",
         "{CHECK_LOAD} Also check that the port belongs to an agent.";
-    PeerSlow { time: Duration }: "overloaded", "It needs {time:.0?} to answer a ping.", "{CHECK_LOAD}";
+    PeerSlow { time: Duration }: "overloaded", "It takes {time:.0?} to answer a ping.", "{CHECK_LOAD}";
     Stalled { ago: u64 }: "overloaded",
-        "It was more than 500ms late for a timer {ago}s ago, so members may report it as failed.", "{CHECK_LOAD}";
+        "It stalled for more than 500ms about {ago}s ago, so members may report it as failed.", "{CHECK_LOAD}";
     OnlyTinyPackets { full: usize }: "packet-size",
         "UDP packets of {full} bytes do not reach it, but very small ones do.", "Correct the MTU of the path.";
     SizeLimit { full: usize, limit: usize }: "packet-size",
         "UDP packets of {full} bytes do not reach it, but packets of {limit} bytes do.",
         "Correct the MTU of the path, or set 'gossip.udp_buffer_size' to {limit} on all nodes.";
     DuplicateName { name: String, here: SocketAddr, there: SocketAddr }: "duplicate-name",
-        "It knows '{name}' at {there}, but this node knows that name at {here}.",
+        "It has '{name}' listed at {there}, but this node has it at {here}.",
         "Give one of the two nodes another name with -node.";
     LocalNameTaken { there: SocketAddr }: "duplicate-name",
-        "It knows another node with the name of this node, at {there}.",
+        "It knows of another node with the same name as this one, at {there}.",
         "Give one of the two nodes another name with -node.";
-    NameClaimed { ago: u64 }: "duplicate-name", "It saw a second address for the name of a member {ago}s ago.",
+    NameClaimed { ago: u64 }: "duplicate-name", "It saw two addresses claim the same member name {ago}s ago.",
         "Find 'Conflicting address' in its log. Rename one of the two nodes, unless the member has moved.";
     NotListed: "not-listed", "It answers, but does not list this node as alive.",
         "Check its 'gossip.cidrs_allowed' and 'gossip.max_members', and read its log.";
@@ -98,7 +101,7 @@ faults! {
         "It cannot reach the site '{site}', which has {members} member(s).",
         "Check the link between the sites. `serf doctor NAME` probes one of those members, such as '{example}'.";
     UnknownFailoverSite { site: String }: "unknown-site",
-        "Its 'site_failover' names the site '{site}', which no member has.",
+        "Its 'site_failover' names the site '{site}', but no member is in that site.",
         "Correct the name, or join the members of that site.";
     InvalidSite { tag: String, own: String }: "invalid-site",
         "Its tag site={tag} is not a valid name, so this node counts it as part of '{own}'.",
@@ -114,21 +117,24 @@ faults! {
         "It cannot reach this node at the advertised address {advertised}.",
         "Correct -advertise on this node, or forward UDP and TCP from that address.";
     BehindNat: "wrong-advertise", "It cannot reach this node, which is behind NAT or in a container.",
-        "Forward the gossip port for UDP and TCP, and set -advertise on this node to the outer address.";
+        "Forward the gossip port for UDP and TCP, and set -advertise on this node to the external address.";
     BoundToLoopback { ip: IpAddr }: "wrong-advertise", "It cannot reach this node, which listens only on {ip}.",
-        "Set -bind on this node to an address of the network, or to 0.0.0.0.";
+        "Set -bind on this node to an address that other machines can reach, or to 0.0.0.0.";
     ClockJumped { ago: u64, seconds: i64 }: "clock-jump", "Its system clock jumped by {seconds:+}s, {ago}s ago.",
         "Do not suspend the machine, and let NTP adjust the clock gradually.";
-    WrongClock { seconds: i64 }: "wrong-clock", "Its system clock differs by {seconds:+}s from those of the cluster.",
+    WrongClock { seconds: i64 }: "wrong-clock", "Its system clock differs by {seconds:+}s from the rest of \
+        the cluster.",
         "Correct the clock of its machine, and let NTP keep it right.";
     ForeignValues: "foreign-values", "Its shared values belong to another cluster, so none are exchanged with it.",
         "Run `serf kv status` on that node. {RESOLVE_FOREIGN}";
     Apart { members: usize }: "foreign-values",
-        "Its shared values belong to another cluster than those of {members} member(s), so none are exchanged with them.",
+        "It and {members} other member(s) hold shared values from different clusters, so they do not exchange any.",
         "Run `serf kv status` on both sides, and choose the node with the wrong values. {RESOLVE_FOREIGN}";
     Unconfirmed { awaited: String }: "values-unconfirmed",
-        "It has not caught up with the shared values, and waits for {awaited}. Its handlers and templates for values wait too.",
-        "Start those members, remove lost ones with `serf force-leave NAME`, or take its values with `serf kv accept`.";
+        "It has not caught up with the shared values, and is waiting for {awaited}. Handlers and templates \
+         that use values are on hold until then.",
+        "Start those members, remove lost ones with `serf force-leave NAME`, or continue with its values \
+         with `serf kv accept`.";
     PossiblyStale { awaited: String }: "values-unconfirmed",
         "It serves possibly stale values, because it has not heard from {awaited}.",
         "Start those members. If they are gone for good, run `serf force-leave NAME` for each, or `serf kv accept` once.";
@@ -136,13 +142,14 @@ faults! {
         "Allow TCP to the gossip port of the members, and compare `serf kv status` on both sides.";
     ValuesFull { used: usize, max: usize, unit: &'static str }: "values-full",
         "The shared values use {used} of {max} {unit}.",
-        "Delete values that are no longer needed. `serf kv status` shows the use.";
+        "Delete values that are no longer needed. `serf kv status` shows how full the store is.";
     ManyDeletions { count: usize, bytes: usize, obstacle: String }: "many-deletions",
-        "Its {count} deleted keys with {bytes} bytes use more than half of their budget: {obstacle}.",
-        "Remove that cause, or run `serf kv forget`. At the limit, new keys are rejected.";
+        "Its {count} deleted keys ({bytes} bytes) fill more than half of the space for tombstones: {obstacle}.",
+        "Fix that, or run `serf kv forget`. New keys are rejected once the space is full.";
     ValuesDropped { count: u64 }: "values-dropped", "It has dropped {count} shared value(s) that its cluster does not have.",
-        "With a data directory, its log names a file with them. Restore those that you need with `serf kv import`.";
-    RefusedMessage { text: String, ago: u64 }: "refused", "Its check of roles has failed {ago}s ago: {text}.",
+        "If it has a data directory, its log names the file that it saved them in. Restore the ones you \
+         need with `serf kv import`.";
+    RefusedMessage { text: String, ago: u64 }: "refused", "A message failed its role check {ago}s ago: {text}.",
         "Invite the sender, or extend its role with `serf trust role`. If it was stolen, run `serf revoke`.";
     UnsignedValues { count: usize }: "unsigned-values", "It has {count} value(s) that no role allows, so members without 'trust_audit' refuse them.",
         "Give all members their invitations, and then run `serf trust collect`.";

@@ -10,11 +10,15 @@ pub(super) fn fault_of(failure: Failure) -> Fault {
     let remedy = match step {
         Step::Join => "Check the join addresses, and start another member.".to_owned(),
         Step::Needs => "`serf services` and `serf members` show what is out of service.".to_owned(),
-        Step::Render => "Remove that cause, and reload if you change the template.".to_owned(),
+        Step::Render => "Fix that, and reload if you change the template.".to_owned(),
         Step::Write if renderer == Renderer::Agent => format!("Check the free space, and {WRITE_REMEDY}."),
         Step::Write => "Check the directory, its permissions and its free space.".to_owned(),
-        Step::Check => "The old file stays. `serf render TEMPLATE` prints the rejected content.".to_owned(),
-        Step::Then => "Its program may still use the old file. Run the command as the same user.".to_owned(),
+        Step::Check => {
+            "The old file was kept. `serf render TEMPLATE` prints the rejected content.".to_owned()
+        }
+        Step::Then => "The program that reads the file may still be using the old version. Try the command \
+            yourself, as the same user."
+            .to_owned(),
     };
     let place = match renderer {
         Renderer::Agent => String::new(),

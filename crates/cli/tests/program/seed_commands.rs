@@ -125,8 +125,8 @@ fn clients_and_checks_of_the_configuration_run_no_command() {
 
     for (command, args, code, message) in [
         ("join", &[entry.as_str()][..], 1, "a client cannot join exec= or dnssrv+"),
-        ("doctor", &[entry.as_str()], 1, "`serf doctor` runs no command"),
-        ("doctor", &[file.as_str()], 1, "`serf doctor` runs no command"),
+        ("doctor", &[entry.as_str()], 1, "`serf doctor` does not run seed commands"),
+        ("doctor", &[file.as_str()], 1, "`serf doctor` does not run seed commands"),
         ("agent", &["-check-config", file.as_str()], 0, r#"retry_join = ["exec=touch ..."]"#),
     ] {
         let output = a.cli(command, args);

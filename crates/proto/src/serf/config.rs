@@ -272,8 +272,7 @@ impl Config {
         if let Some(credential) = &self.credential {
             credential.check_name(&self.gossip.name)?;
             if self.protocol_version == PROTOCOL_VERSION_MIN {
-                let text =
-                    "protocol version 2 exchanges no records: use version 3 or later with an invitation";
+                let text = "invitations do not work with protocol version 2: use version 3 or later";
                 return Err(TrustError::Invalid(text.into()).into());
             }
         }

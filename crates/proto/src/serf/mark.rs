@@ -99,8 +99,8 @@ pub(super) fn warning(config: &Config, meta: &[u8]) -> Option<String> {
     let (len, max) = (meta.len(), META_MAX - MAGIC.len() - 1);
     (is_wanted(config) && !has_state(meta)).then(|| {
         format!(
-            "the tags take {len} bytes, so this node lists no member as unreachable and exchanges no state: \
-             shorten them to {max} bytes"
+            "the tags take {len} bytes, so this node cannot mark members as unreachable or exchange \
+             services and values: shorten them to {max} bytes"
         )
     })
 }

@@ -41,7 +41,7 @@ pub enum RequestError {
     #[error("'{}' is not a live member", LoggedName(.0.as_bytes()))]
     NoMember(Name),
     /// The member runs HashiCorp's Serf or Serfdom 0.1.0 (`48e933f`). Nothing was sent.
-    #[error("member '{}' does not accept requests: it runs another program or Serfdom 48e933f", LoggedName(.0.as_bytes()))]
+    #[error("member '{}' does not accept requests: it runs another program or an early version of Serfdom", LoggedName(.0.as_bytes()))]
     Unsupported(Name),
     /// 4,096 requests of this node wait for a response, or 128 MiB wait to be sent. Nothing was sent.
     #[error("too many requests are pending: retry later")]
@@ -56,7 +56,7 @@ pub enum RequestError {
     #[error("the member has not responded in time")]
     Timeout,
     /// The request has been answered already, or has timed out. The response was not sent.
-    #[error("the request is answered already, or has timed out")]
+    #[error("the request has already been answered, or has timed out")]
     Closed,
     /// This node enforces roles, and cannot verify the member. Nothing was sent.
     #[error("the member '{}' is not verified: {}", LoggedName(.0.as_bytes()), .1)]

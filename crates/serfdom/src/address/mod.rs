@@ -125,13 +125,13 @@ fn without_zone(host: &str) -> &str {
 /// Why no resolver can find this host, with the remedy. `None` if it may be a name.
 pub fn mistake_in_host(host: &str) -> Option<&'static str> {
     Some(if is_placeholder(host) {
-        "a placeholder is not replaced; write its value"
+        "a placeholder was not filled in; replace it with its value"
     } else if host.split_once('/').is_some_and(|(ip, _)| ip.parse::<IpAddr>().is_ok()) {
         "remove the prefix length or path after the IP address"
     } else if host.contains([',', ';']) {
         "this setting takes one address, with a colon before its port"
     } else if host.contains(is_blank) {
-        "a host contains no spaces or invisible characters"
+        "a host cannot contain spaces or invisible characters"
     } else if host == "*" {
         "write 0.0.0.0 for all addresses of this machine"
     } else {

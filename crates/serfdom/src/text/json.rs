@@ -10,7 +10,7 @@ pub const BACKSLASH: &str =
     r"a backslash begins an escape in JSON; write a Windows path as C:\\serf or C:/serf";
 
 const COMMENT: &str = "JSON has no comments; remove the comment";
-const PLACEHOLDER: &str = "a placeholder of a template is left; replace it with its value";
+const PLACEHOLDER: &str = "a template placeholder was not filled in; replace it with its value";
 const TYPOGRAPHIC_QUOTES: &str = "JSON has no typographic quotes; replace them with \"";
 
 /// The message of the parser, followed by the [`cause`].
@@ -109,7 +109,7 @@ fn mistake_in_string(input: &mut Peekable<Chars<'_>>) -> Option<&'static str> {
             },
             Some('“' | '”') => has_typographic_quote = true,
             Some('\r' | '\n') | None if has_typographic_quote => return Some(TYPOGRAPHIC_QUOTES),
-            Some('\r' | '\n') => return Some("a text lacks its closing quote on this line"),
+            Some('\r' | '\n') => return Some("a string is missing its closing quote on this line"),
             Some('\t') => return Some(r"JSON allows no tab in a text; write \t"),
             Some(_) => {}
             None => return None,
@@ -130,7 +130,7 @@ fn mistake_in_word(first: char, input: &mut Peekable<Chars<'_>>) -> Option<&'sta
         }
         "NaN" | "Infinity" => Some("JSON has only finite numbers"),
         _ if first.is_ascii_digit() && word.parse::<f64>().is_ok() => None,
-        _ => Some("keys and texts need double quotes in JSON"),
+        _ => Some("keys and strings need double quotes in JSON"),
     }
 }
 

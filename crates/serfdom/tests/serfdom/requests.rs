@@ -44,7 +44,7 @@ async fn sender_learns_why_it_gets_no_response() {
     let rejected = |reason: &str| RequestError::Rejected(reason.into());
 
     assert_eq!(ask("unknown").await, RequestError::NoMember("unknown".into()));
-    assert_eq!(ask("n2").await, rejected("its program handles no requests"));
+    assert_eq!(ask("n2").await, rejected("its program does not handle requests"));
 
     let mut requests = b.incoming_requests();
     let (error, ()) = tokio::join!(ask("n2"), async { drop(requests.recv().await) });
@@ -53,7 +53,7 @@ async fn sender_learns_why_it_gets_no_response() {
     assert_eq!(error, rejected("busy"));
 
     drop(requests);
-    assert_eq!(ask("n2").await, rejected("its program handles no requests"));
+    assert_eq!(ask("n2").await, rejected("its program does not handle requests"));
 }
 
 #[tokio::test(start_paused = true)]

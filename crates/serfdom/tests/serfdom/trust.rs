@@ -15,7 +15,7 @@ use crate::cluster::addr;
 use crate::virtual_time::{config, start};
 use crate::{LIMIT, changed, until, within};
 
-const DAMAGED: &str = "it is cut or damaged: copy it again";
+const DAMAGED: &str = "it is truncated or damaged: copy it again";
 
 fn web_role() -> Role {
     Role::new("web").with(Right::Tag, "role=web").with(Right::Value, "status/*").with(Right::Event, "hello")
@@ -294,7 +294,7 @@ fn wrong_kind_of_secret_names_the_cause_and_is_not_repeated() {
 
     for (text, expected) in [
         ("", "it is not an identity, which begins with 'serfdom-1.'"),
-        (RFC_8032_KEY, "it is the admin key, which no agent may have"),
+        (RFC_8032_KEY, "it is the admin key, which must never be given to an agent"),
         (&identity.replace("serfdom-1.", "serfdom-2."), "it is not an identity that this version reads"),
     ] {
         assert_eq!(read_credential(text).unwrap_err().to_string(), expected);

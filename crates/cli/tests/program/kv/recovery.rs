@@ -189,7 +189,9 @@ fn export_of_an_interrupted_copy_warns() {
     let bytes = fs::read(&path).expect("the file of the values");
     let in_record = bytes.windows(5).position(|window| window == b"later").expect("the value is stored");
 
-    for (length, warning) in [(in_record, "ends within the record"), (7, "at byte 0"), (0, "has no values")] {
+    for (length, warning) in
+        [(in_record, "ends in the middle of the record"), (7, "at byte 0"), (0, "has no values")]
+    {
         fs::write(&path, &bytes[..length]).expect("written");
 
         let output = run(&agent, &["export", "-data-dir=backup"]);

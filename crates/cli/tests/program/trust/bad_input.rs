@@ -41,12 +41,12 @@ fn damaged_invitation_names_the_cause_but_not_the_secret() {
 
     for (content, reason) in [
         (file[..file.len() - 40].to_owned(), "invitation.json"),
-        (with(&identity[..middle]), "it is cut or damaged: copy it again"),
-        (with(&identity[..identity.len() - 1]), "it is cut or damaged: copy it again"),
+        (with(&identity[..middle]), "it is truncated or damaged: copy it again"),
+        (with(&identity[..identity.len() - 1]), "it is truncated or damaged: copy it again"),
         (with(&format!("{}\n{}", &identity[..middle], &identity[middle..])), "invitation.json"),
         (with(&identity[20..]), "it is not an identity, which begins with 'serfdom-1.'"),
         (with(&identity.replace("serfdom-1.", "serfdom-2.")), "not an identity that this version reads"),
-        (with(admin_key.trim()), "it is the admin key, which no agent may have"),
+        (with(admin_key.trim()), "it is the admin key, which must never be given to an agent"),
     ] {
         ops.write("invitation.json", &content);
         let text = assert_does_not_start(&mut ops, reason);
@@ -99,7 +99,10 @@ fn data_directory_with_records_needs_an_identity_of_its_cluster() {
     assert_does_not_start(&mut ops, "the data directory belongs to a cluster with invitations");
 
     ops.write("invitation.json", &first_machine(json!({})).read("invitation.json"));
-    assert_does_not_start(&mut ops, "the invitation is for another cluster than the data directory");
+    assert_does_not_start(
+        &mut ops,
+        "the invitation is for another cluster, not the one in the data directory",
+    );
 
     ops.write("invitation.json", &own);
     ops.start(&[]);
@@ -120,7 +123,7 @@ fn admin_key_and_invitation_of_another_cluster_change_nothing() {
     for (file, reason) in [
         ("missing.key", "There is no admin key in 'missing.key'"),
         ("other.key", "'other.key' is the admin key of the cluster"),
-        ("cut.key", "it is cut or damaged"),
+        ("cut.key", "it is truncated or damaged"),
         ("config.json", "it is not an admin key"),
     ] {
         for line in ["trust role db", "trust collect", "invite web-1 -role=web", "revoke ops"] {

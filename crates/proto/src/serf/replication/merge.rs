@@ -44,7 +44,7 @@ pub(super) fn check_limits(
     is_full: bool,
 ) -> Result<(), Merged> {
     let defect = if !is_plausible(cx.now(), entry.stamp) {
-        "no clock gives its stamp"
+        "its timestamp is impossible"
     } else if !is_valid {
         "its key or its value is invalid or too long"
     } else if is_full {

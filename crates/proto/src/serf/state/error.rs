@@ -21,7 +21,7 @@ pub enum StateError {
     #[error("this node has left its cluster")]
     Left,
     /// The key has this many bytes: none, or more than [`KEY_MAX`].
-    #[error("a key of {0} bytes is invalid: a key has 1 to {KEY_MAX} bytes")]
+    #[error("a key of {0} bytes is invalid: a key must be 1 to {KEY_MAX} bytes long")]
     KeyLength(usize),
     /// The value has this many bytes, more than [`VALUE_MAX`].
     #[error("a value of {0} bytes is too long: the limit is {VALUE_MAX} bytes")]
@@ -59,7 +59,9 @@ pub enum StateError {
         members: usize,
     },
     /// Too few members have confirmed their copy in time. The write is in effect, and keeps spreading.
-    #[error("only {confirmed} of {wanted} members have confirmed the write in time; it is in effect")]
+    #[error(
+        "only {confirmed} of {wanted} members have confirmed the write in time; the write has still taken effect"
+    )]
     TooFewCopies {
         /// The number of copies, including that of this node.
         wanted: usize,
@@ -68,7 +70,8 @@ pub enum StateError {
     },
     /// The key is new, and the node remembers [`DELETIONS_MAX`](super::DELETIONS_MAX) deleted keys.
     #[error(
-        "too many deleted keys are not forgotten yet, so new keys must wait; existing keys can be changed and deleted"
+        "too many deleted keys still have tombstones, so new keys are rejected for now; you can still \
+         change and delete existing keys"
     )]
     TooManyDeletions,
     /// The node is ending, and no member that stays has confirmed that it has the values of this node.
@@ -78,9 +81,12 @@ pub enum StateError {
     #[error("no live member has the values of another cluster")]
     NoForeignCluster,
     /// Most members have the values of this node, so it does not discard them.
-    #[error("most members have the values of this node: discard those of the other side, or merge them")]
+    #[error(
+        "most members have the same values as this node: discard the other side's values instead, or \
+        merge the two"
+    )]
     NotApart,
     /// The deleted keys were not forgotten.
-    #[error("the deleted keys are not forgotten: {0}")]
+    #[error("the tombstones of deleted keys cannot be cleared out: {0}")]
     NotForgotten(Obstacle),
 }

@@ -76,10 +76,10 @@ pub enum Obstacle {
     #[error("this node has not caught up with its cluster")]
     NotCaughtUp,
     /// This member forgets them for the cluster, and knows why it has not yet.
-    #[error("that is up to the member '{}'", LoggedName(.0.as_bytes()))]
+    #[error("the member '{}' is in charge of clearing them out: run `serf kv status` there", LoggedName(.0.as_bytes()))]
     Delegated(Name),
     /// The cluster has invitations. A stolen member could otherwise erase all values.
-    #[error("only the admin key collects them: run `serf trust collect`")]
+    #[error("clearing them out takes the admin key: run `serf trust collect`")]
     NeedsAdminKey,
     /// The live members are a majority only with this one. Its former disk may have been part of another majority.
     #[error(

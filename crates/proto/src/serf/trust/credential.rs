@@ -288,7 +288,7 @@ fn decode_secret(prefix: &str, what: &str, text: &str) -> Result<Zeroizing<Vec<u
     let text = text.trim();
     let Some(encoded) = text.strip_prefix(prefix) else {
         let reason = if text.starts_with(ADMIN_PREFIX) {
-            "it is the admin key, which no agent may have".into()
+            "it is the admin key, which must never be given to an agent".into()
         } else if text.starts_with("serfdom-") {
             format!("it is not {what} that this version reads")
         } else {
@@ -301,5 +301,5 @@ fn decode_secret(prefix: &str, what: &str, text: &str) -> Result<Zeroizing<Vec<u
 }
 
 fn damaged() -> TrustError {
-    TrustError::Invalid("it is cut or damaged: copy it again".into())
+    TrustError::Invalid("it is truncated or damaged: copy it again".into())
 }

@@ -60,13 +60,13 @@ pub enum TrustError {
     #[error("it is a repetition")]
     Repeated,
     /// The member is listed at another address than the one that it has signed.
-    #[error("it has signed another address")]
+    #[error("its signature is for a different address")]
     WrongAddress,
     /// Another admin key has signed the record.
-    #[error("the admin key of another cluster has signed it")]
+    #[error("it was signed with the admin key of another cluster")]
     OtherCluster,
     /// The node has a later version of the record.
-    #[error("a later record is in effect: repeat the command")]
+    #[error("a newer change is already in effect: repeat the command")]
     Outdated,
     /// A node does not revoke its own invitation, because it could not write the values of that invitation anew.
     #[error(
@@ -83,8 +83,8 @@ pub enum TrustError {
     StoredRecords,
     /// The stored state has the records of another admin key.
     #[error(
-        "the invitation is for another cluster than the data directory: use an empty directory, or set trust_audit to \
-         change the admin key"
+        "the invitation is for another cluster, not the one in the data directory: use an empty directory, \
+         or set trust_audit to change the admin key"
     )]
     StoredForOtherCluster,
     /// The stored state has this many values that peers would refuse, and no collection has signed them.

@@ -122,7 +122,7 @@ pub(super) fn deliver(
     clock: &Clock,
 ) {
     let serf::Request { key, from, body, timeout, role, .. } = request;
-    let responder = Responder { key, node, reason: "its program handles no requests" };
+    let responder = Responder { key, node, reason: "its program does not handle requests" };
     if let Some(recipient) = recipient {
         let request = Request { from, body, deadline: clock.deadline(timeout), role, responder };
         recipient.deliver(request, clock.deadline(Duration::ZERO));

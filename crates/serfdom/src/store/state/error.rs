@@ -58,7 +58,7 @@ pub enum DataDirError {
         path: PathBuf,
     },
     /// The state file ends within a record. Only [`read_data_dir`](crate::read_data_dir) reports this; a node starts.
-    #[error("{} ends within the record at byte {offset}", .path.display())]
+    #[error("{} ends in the middle of the record at byte {offset}", .path.display())]
     #[non_exhaustive]
     Cut {
         /// The file.
@@ -68,7 +68,7 @@ pub enum DataDirError {
     },
 }
 
-const MOVE_AWAY: &str = "move the file away, and the node gets the shared values from its peers";
+const MOVE_AWAY: &str = "move the file away so that the node fetches the shared values from its peers";
 
 impl DataDirError {
     /// The function that adds a path to an error, for `map_err`.

@@ -252,7 +252,7 @@ impl<D: Disk> StateFile<D> {
             Some(found) if found > len && !self.is_torn => "extended",
             Some(_) => return Ok(()),
         };
-        let result = "the node writes it again from memory. Stop the node before you change its files";
+        let result = "the node will rewrite it from memory. Stop the node before you change its files";
         log::warn!(target: "serf", "another program has {change} {}; {result}", self.path.display());
 
         // It may be a backup that an operator has put back.

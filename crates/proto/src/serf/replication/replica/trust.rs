@@ -48,7 +48,7 @@ impl Replica {
             self.sets.states.follow_record(cx, &effect);
             if effect.is_own_revocation {
                 let text = format_args!(
-                    "the invitation of this node is revoked, so its peers ignore it: invite it anew"
+                    "the invitation of this node is revoked, so its peers ignore it: give it a new invitation"
                 );
                 cx.log(Severity::Error, text);
             }

@@ -114,7 +114,7 @@ impl MemberStates {
     /// Peers have a state of this node from before a restart, or a false one.
     fn refute(&mut self, cx: &mut Context, set: Set, claimed: Entry) -> Merged {
         cx.stats.state_refuted += 1;
-        let text = format_args!("peers have a former or false state of this node: replacing it");
+        let text = format_args!("peers have outdated or wrong state for this node: replacing it");
         cx.notice(Severity::Info, Topic::Refute, text);
 
         let value = Some(self.part_at(set, claimed.key.as_bytes()).to_shared());

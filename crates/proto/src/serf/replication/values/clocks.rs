@@ -125,7 +125,8 @@ impl Clocks {
         if correction != 0 && self.correction.abs_diff(correction) > TOLERANCE {
             let offset = Offset(correction.saturating_neg());
             let text = format_args!(
-                "the clock of this node is {offset} those of most peers: it stamps shared values with their date"
+                "the clock of this node is {offset} those of most peers: it uses the peers' time when it \
+                 writes shared values"
             );
             cx.notice(Severity::Warn, Topic::Config, text);
         }

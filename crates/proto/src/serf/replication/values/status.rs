@@ -40,8 +40,8 @@ impl Values {
         }
         if let Some(obstacle) = self.obstacle(cx, table, progress).filter(|_| has_many_deleted) {
             let text = format_args!(
-                "{} of {DELETIONS_MAX} deleted keys, with {} of {DELETION_BYTES_MAX} bytes, are not forgotten, and new \
-                 keys must wait at either limit; {obstacle}",
+                "{} of {DELETIONS_MAX} deleted keys, with {} of {DELETION_BYTES_MAX} bytes, still have \
+                 tombstones, and new keys are rejected at either limit; {obstacle}",
                 usage.deletions, usage.deletion_bytes
             );
             cx.log(Severity::Warn, text);
