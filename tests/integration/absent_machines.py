@@ -1,56 +1,30 @@
 #!/usr/bin/env python3
 """A cluster remembers its absent machines by name, and serves without them. See README.md."""
 
-import argparse
 import json
 import re
 import signal
 import socket
 import sys
-import time
 
 from agents import await_members
 from harness import until, write
+from testbed.cases import (
+    addresses,
+    case,
+    expect,
+    expect_to_stay,
+    expect_words,
+    failed_members,
+    kill,
+    names,
+    run_cases,
+)
 from testbed.machine import Machine
-from testbed.runner import Job, parse_arguments, run_jobs
+from testbed.trust import keyring
 
 VALUE = "k=1"
 QUICK_EXPIRY = {"reconnect_timeout": "2s", "gossip": {"reap_interval": "500ms"}}
-CASES = []
-
-
-def case(test):
-    CASES.append(test)
-    return test
-
-
-def expect(machines, probe, wanted):
-    for machine in machines:
-        until(f"{probe.__name__} of {machine}", lambda machine=machine: probe(machine), wanted)
-
-
-def expect_to_stay(machine, probe, wanted):
-    """No event shows that a change will not come, so this watches for three seconds."""
-    deadline = time.monotonic() + 3
-
-    def has_stayed():
-        found = probe(machine)
-        assert found == wanted, f"{probe.__name__} of {machine}: changed from {wanted} to {found}"
-        return time.monotonic() > deadline
-
-    until("the end of the watch", has_stayed)
-
-
-def names(machines):
-    return {machine.name for machine in machines}
-
-
-def addresses(machines):
-    return {machine.ip for machine in machines}
-
-
-def failed_members(machine):
-    return {name for name, status in machine.statuses().items() if status == "failed"}
 
 
 def absent_members(machine):
@@ -65,12 +39,6 @@ def findings(machine):
     report = json.loads(machine.attempt("status -format=json").stdout)
     # A busy test machine causes `overloaded`.
     return [f"{it['code']}: {it['problem']}" for it in report["doctor"]["findings"] if it["code"] != "overloaded"]
-
-
-def expect_words(result, words):
-    text = result.stdout + result.stderr
-    missing = [word for word in words if not re.search(rf"\b{word}\b", text)]
-    assert not missing, f"the output lacks {missing}, and the exit code is {result.returncode}: {text}"
 
 
 def expect_refusal(machine, command, absent):
@@ -125,11 +93,6 @@ def establish(cluster, count, **settings):
 
     expect(machines, unsaved_peers, set())
     return machines
-
-
-def kill(cluster, machines):
-    cluster.stop(machines)
-    expect(cluster.running, failed_members, names(machines))
 
 
 def scale_in_and_expire(cluster, before, after, **settings):
@@ -287,11 +250,13 @@ def absent_member_is_revoked_after_reboots_but_no_other_is_locked_out(cluster):
     n1, n2, n3, n4, n5 = establish(cluster, 5)
     kill(cluster, [n4, n5])
     reboot_in_turn(cluster, [n1, n2, n3], [n1, n2, n3])
-    expect_refusal(n1, f"revoke {n5}", n4)
+    result = n1.attempt(f"revoke {n5}")
+    assert result.returncode == 0, result
+    expect_words(result, [n4.name])
 
     cluster.start([n4])
     expect_serving([n1, n2, n3, n4])
-    n1.command(f"revoke {n5}")
+    assert keyring(n4) == keyring(n1) != keyring(n5)
     expect([n1, n2, n3, n4], absent_members, set())
 
 
@@ -471,17 +436,5 @@ def refused_ends_once_the_revoked_member_is_gone(cluster):
     expect([n1, n2], findings, [])
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("-k", action="append", metavar="WORD", help="run the cases with this word in their name; repeatable")
-    arguments = parse_arguments(parser)
-
-    jobs = [Job(test.__name__, test, ["-k", test.__name__]) for test in CASES]
-    selected = [job for job in jobs if any(word in job.name for word in arguments.k or [""])]
-    if not selected:
-        parser.error("-k matches none of these cases:\n" + "\n".join(job.name for job in jobs))
-    return run_jobs(selected, arguments)
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(run_cases(__doc__))

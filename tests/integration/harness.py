@@ -32,7 +32,7 @@ def write(path, text):
     Path(path).chmod(0o755 if text.startswith("#!") else 0o644)
 
 
-def until(what, probe, wanted=True):
+def until(what, probe, wanted=True, interval=0.1):
     """Polls until the probe returns the wanted value. Returns the time at which it did."""
     deadline = time.monotonic() + TIMEOUT
     while True:
@@ -43,7 +43,7 @@ def until(what, probe, wanted=True):
         if found == wanted:
             return time.monotonic()
         assert time.monotonic() < deadline, f"{what}: wanted {wanted}, found {found}"
-        time.sleep(0.1)
+        time.sleep(interval)
 
 
 def get(url):

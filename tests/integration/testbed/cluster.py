@@ -57,8 +57,8 @@ class Cluster:
                 machine.settings["identity"] = self.invite(machine.name)
         self.start(others)
 
-    def invite(self, name: str) -> str:
-        return str(json.loads(self.admin.command(f"invite {name} -role=web"))["identity"])
+    def invite(self, name: str, role: str = "web") -> str:
+        return str(json.loads(self.admin.command(f"invite {name} -role={role}"))["identity"])
 
     def add(self, prefix: str = "n", host: Host | None = None) -> Machine:
         number = len(self.machines) + len(self.gone) + 1

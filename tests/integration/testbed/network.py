@@ -128,6 +128,11 @@ class Network:
             nft(f"add rule ip faults cuts ip saddr {address_set(sources)} ip daddr {address_set(targets)} drop")
             self.is_cut = True
 
+    def drop_tcp(self, hosts: list[Host]) -> None:
+        """These hosts still answer each other's probes."""
+        nft(f"add rule ip faults cuts ip saddr {address_set(hosts)} ip daddr {address_set(hosts)} ip protocol tcp drop")
+        self.is_cut = True
+
     def heal(self) -> None:
         nft("flush chain ip faults cuts")
         self.is_cut = False
