@@ -8,14 +8,15 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
     (
         "Run a cluster",
         &[
+            ("demo", "Try out a small cluster on this computer"),
             ("agent", "Run the agent, which makes this machine a member"),
-            ("join", "Join the cluster of other members"),
-            ("restart", "Restart the agent or all agents, while services stay available"),
-            ("leave", "Leave the cluster, and stop the agent"),
+            ("join", "Join an existing cluster"),
+            ("restart", "Restart one agent or all of them, without an outage"),
+            ("leave", "Leave the cluster and stop the agent"),
             ("force-leave", "Mark a failed member as gone for good"),
-            ("tags", "Set and remove the tags of this node"),
+            ("tags", "Set and remove this node's tags"),
             ("keygen", "Create an encryption key"),
-            ("keys", "List and change the keys of the cluster"),
+            ("keys", "List and rotate the cluster's encryption keys"),
             ("token", "Create a token with limited rights for a client"),
         ],
     ),
@@ -23,39 +24,39 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
         "Limit what members may do",
         &[
             ("trust", "Create the admin key, define roles, and list invitations"),
-            ("invite", "Print the file with which a machine joins"),
-            ("revoke", "End the rights of a machine, and replace the encryption key"),
+            ("invite", "Create an invitation for a new machine"),
+            ("revoke", "Lock a machine out and rotate the encryption key"),
         ],
     ),
     (
         "Publish services",
         &[
             ("services", "List, watch and register services"),
-            ("containers", "Register the containers of Docker or Podman by their labels"),
-            ("drain", "Take a member or a service out of service, or put it back"),
-            ("render", "Write a file from a template, and keep it current"),
-            ("inventory", "Print the members as an inventory for Ansible"),
+            ("containers", "Register Docker or Podman containers as services"),
+            ("drain", "Take a member or a service out of rotation, or put it back"),
+            ("render", "Generate a file from a template and keep it up to date"),
+            ("inventory", "Print the members as an Ansible inventory"),
         ],
     ),
     (
         "Reach all members",
         &[
-            ("query", "Run a handler on members, and collect the responses"),
-            ("event", "Send an event, without responses"),
-            ("once", "Run a job of all crontabs on only one member"),
-            ("kv", "Read and write shared values"),
+            ("query", "Run a handler on members and collect the responses"),
+            ("event", "Send an event without waiting for responses"),
+            ("once", "Run a cron job on just one member"),
+            ("kv", "Read and write the key-value store"),
         ],
     ),
     (
         "Find out what is wrong",
         &[
-            ("status", "Show members, services, values and faults at one look"),
+            ("status", "Show the health of the cluster at a glance"),
             ("members", "List the members and their states"),
-            ("checks", "List checks and drains, with their last errors"),
-            ("history", "List the latest changes, with their reasons"),
-            ("doctor", "Find faults of the network, the configuration and the services"),
-            ("monitor", "Follow the log of the agent"),
-            ("info", "Show the statistics of the agent"),
+            ("checks", "List health checks and drains, with their latest errors"),
+            ("history", "Show what changed recently, and why"),
+            ("doctor", "Diagnose network, configuration and service problems"),
+            ("monitor", "Follow the agent's log"),
+            ("info", "Show the agent's statistics"),
             ("reachability", "Test that gossip reaches all members"),
             ("rtt", "Estimate the round trip time between two members"),
         ],
@@ -64,7 +65,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
     (
         "This program",
         &[
-            ("completion", "Print a script for shell completion"),
+            ("completion", "Print a shell completion script"),
             ("manual", "Print the manual"),
             ("version", "Print the version"),
         ],
@@ -81,7 +82,7 @@ const EXAMPLES: &str = "Examples:
   serf status                                 See whether all is well
   serf services register -name=web -port=80   Publish a service
 
-`serf help COMMAND` has the flags and examples of a command.";
+Run `serf help COMMAND` for a command's flags and examples.";
 
 /// The text for programs. Its first line and the lines of the commands are those of HashiCorp's Serf.
 pub(crate) fn usage() -> String {

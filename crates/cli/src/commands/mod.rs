@@ -7,6 +7,7 @@ mod checks;
 mod completion;
 mod connect;
 mod containers;
+mod demo;
 mod doctor;
 mod drain;
 mod event;
@@ -53,7 +54,7 @@ use tokio::time::{sleep, timeout};
 
 use self::connect::{block_on, connect, connect_to_read, interruptible, node_name, reconnect};
 use self::input::{PAYLOAD_FILE, name_and_payload, parse_tags, read_secret};
-use crate::command::{Command, Failure, Result};
+use crate::command::{Command, Failure, Result, Subcommand};
 use crate::flags::{Flag, Flags};
 use crate::output::{Output, error_line, escape_control, note, trimmed};
 use crate::table::{Cell, Style, table};
@@ -64,6 +65,7 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &checks::COMMAND,
     &completion::COMMAND,
     &containers::COMMAND,
+    &demo::COMMAND,
     &doctor::COMMAND,
     &drain::COMMAND,
     &event::COMMAND,

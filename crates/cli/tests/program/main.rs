@@ -11,6 +11,8 @@ mod consul_register;
 mod consul_sites;
 #[cfg(target_os = "linux")] // It needs namespaces.
 mod default_address;
+#[cfg(target_os = "linux")] // It finds processes in /proc.
+mod demo;
 mod deprecated;
 mod drains;
 mod event_handlers;
@@ -19,6 +21,7 @@ mod fake_agent;
 mod files;
 #[path = "../../../agent/tests/agent/harness/mod.rs"]
 mod harness;
+mod help;
 mod history;
 mod hostile_clients;
 mod http;
@@ -35,10 +38,12 @@ mod once;
 mod output_formats;
 mod process;
 mod query_results;
+mod reference_pages;
 mod remote_drains;
 mod restart_errors;
 mod restarts;
 mod rolling_queries;
+mod secrets;
 mod seed_commands;
 mod service_discovery;
 mod service_files;

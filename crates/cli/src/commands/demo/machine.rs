@@ -1,0 +1,63 @@
+//! The process that plays one machine: an ordinary agent, and perhaps a web server beside it.
+//!
+//! Its standard input is a pipe from the demo. The system closes that pipe however the demo ends, and the machine then
+//! exits. The agent has no data directory, so there is nothing else to clean up.
+
+use std::io::{self, Read};
+
+use serde_json::{Value, json};
+use serfdom_agent::config::Sources;
+use serfdom_client::os_error;
+
+use super::web_server;
+use crate::command::{Failure, Result};
+use crate::output::Output;
+
+/// Turns `serf demo` into one machine. It holds a JSON object with the name, the key, the seeds and the addresses.
+pub(super) const PLAN_VARIABLE: &str = "SERFDOM_DEMO_MACHINE";
+pub(super) const SERVICE: &str = "web";
+/// The orders for the web server, on standard input.
+pub(super) const BREAK: u8 = b'b';
+pub(super) const REPAIR: u8 = b'r';
+
+pub(super) fn run(plan: &str, out: &mut Output) -> Result {
+    let plan: Value = serde_json::from_str(plan).unwrap_or_default();
+    let (Some(name), Some(bind)) = (plan["node_name"].as_str(), plan["bind_addr"].as_str()) else {
+        return Err(format!("Error: {PLAN_VARIABLE} is reserved for the demo's own use; unset it.").into());
+    };
+    std::thread::spawn(follow_orders);
+
+    let mut sources = Sources::default();
+    let mut set = |key, value| sources.flags.push((key, key, value));
+    for key in ["node_name", "encrypt_key", "rpc_addr", "http_addr", "dns_addr"] {
+        if let Some(value) = plan.get(key) {
+            set(key, value.clone());
+        }
+    }
+    set("bind", json!(bind));
+    set("log_format", json!("json"));
+    set("log_level", json!("err"));
+    set("event_handlers", json!([format!("query:hello=echo Hello from {name}")]));
+
+    if let Some(address) = plan["web_addr"].as_str() {
+        let address = web_server::start(name, address)
+            .map_err(|error| format!("cannot listen at {address}: {}", os_error(&error)))?;
+        out.line(json!({"web_addr": address}).to_string());
+
+        let check = json!({"http": format!("http://{address}/"), "every": "1s", "falls": 2, "rises": 1});
+        set("services", json!([{"name": SERVICE, "port": address.port(), "checks": [check]}]));
+        set("tags", json!({"role": "web"}));
+        set("retry_join", plan["seeds"].clone());
+    } else {
+        set("tags", json!({"role": "lb"}));
+    }
+
+    Err(Failure::Exit(serfdom_agent::run(&sources)))
+}
+
+fn follow_orders() {
+    for order in io::stdin().lock().bytes().map_while(Result::ok) {
+        web_server::set_broken(order == BREAK);
+    }
+    std::process::exit(0);
+}
