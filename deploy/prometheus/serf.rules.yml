@@ -1,4 +1,4 @@
-# Alerts for Serfdom. The guide "Alerts" of the manual sets them up.
+# Alerts for Serfdom. docs/guides/alerts.md shows you how to set them up.
 # Each cluster is one job, whose name is `serf` or begins with `serf-`. Scrape its agents at least once a minute.
 
 groups:
