@@ -40,7 +40,6 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use ring::digest::{Context, SHA256};
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use serfdom_proto::serf::state::{Entry, Write};
 pub use serfdom_proto::serf::trust::{
@@ -49,7 +48,6 @@ pub use serfdom_proto::serf::trust::{
 use serfdom_proto::serf::trust::{Record, Signatures};
 use serfdom_proto::serf::{Command, Failure, Node, Outcome, UserEvent};
 use serfdom_proto::swim::Name;
-use serfdom_proto::wire::encrypt::Key;
 use zeroize::Zeroizing;
 
 use crate::driver::Driver;
@@ -57,6 +55,8 @@ use crate::identity::{Identity, NodeAddress};
 use crate::node::error::Error;
 use crate::node::serf::Serf;
 use crate::node::serf::handler::SerfHandler;
+#[doc(hidden)]
+pub use crate::store::keyring::key_fingerprint;
 
 struct Ed25519;
 
@@ -119,15 +119,6 @@ pub fn create_credential(admin: &AdminKey, names: &str, role: &str) -> Result<Cr
 /// The text is no credential, or is damaged.
 pub fn read_credential(text: &str) -> Result<Credential, TrustError> {
     Credential::from_text(&Ed25519, text)
-}
-
-/// Names a gossip key without revealing it.
-#[doc(hidden)]
-pub fn key_fingerprint(key: &Key) -> u64 {
-    let mut hash = Context::new(&SHA256);
-    hash.update(b"serfdom gossip key 1");
-    hash.update(key.as_bytes());
-    u64::from_be_bytes(*hash.finish().as_ref().first_chunk().expect("a hash has 32 bytes"))
 }
 
 impl<I: Identity, A: NodeAddress> Serf<I, A> {

@@ -124,7 +124,7 @@ impl Disk for FileSystem {
 }
 
 /// Opens a file only for reading.
-pub(super) fn open_read_only(path: &Path) -> io::Result<File> {
+pub(crate) fn open_read_only(path: &Path) -> io::Result<File> {
     // Opening a pipe would wait for its writer.
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("not a regular file"));

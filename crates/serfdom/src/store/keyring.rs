@@ -48,6 +48,15 @@ pub fn write_keyring(path: &Path, keys: &[Key]) -> io::Result<()> {
     files::replace_revoking(path, content.as_bytes(), OTHER_USERS)
 }
 
+/// Names a gossip key without revealing it.
+#[cfg(feature = "trust")]
+pub fn key_fingerprint(key: &Key) -> u64 {
+    let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
+    hash.update(b"serfdom gossip key 1");
+    hash.update(key.as_bytes());
+    u64::from_be_bytes(*hash.finish().as_ref().first_chunk().expect("a hash has 32 bytes"))
+}
+
 /// Why the keys were not stored. The message is sent to the node that requested the change.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeyringWriteError {

@@ -3,7 +3,7 @@
 //! Each file has a writer that works in the background, so that a slow disk does not delay the node. The
 //! caller passes a callback with each write, and the writer calls it with the result.
 
-mod disk;
+pub(crate) mod disk;
 pub(crate) mod failure;
 #[doc(hidden)]
 pub mod files;

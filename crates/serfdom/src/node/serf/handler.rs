@@ -18,6 +18,8 @@ use crate::node::auto_join::joiner::ListSubscribers;
 use crate::node::error::Error;
 use crate::node::serf::event::Event;
 use crate::node::serf::files::FileWriters;
+#[cfg(feature = "trust")]
+use crate::node::serf::key_exchange::KeyWatcher;
 use crate::node::serf::member_updates::Followers;
 use crate::node::serf::query_event::QueryEvent;
 use crate::node::serf::request::{self, Recipient};
@@ -31,10 +33,12 @@ use crate::store::keyring::KeyringWriter;
 /// A smaller change of the system's date, in nanoseconds, is an error of the measurement.
 const CLOCK_STEP_MIN: u64 = 1_000_000;
 
-/// The callbacks of the program.
+/// The callbacks of the program, and the key exchange.
 pub(super) struct Observers {
     pub(super) metrics: Option<MetricsObserver>,
     pub(super) transitions: Option<TransitionObserver>,
+    #[cfg(feature = "trust")]
+    pub(super) keys: Option<KeyWatcher>,
 }
 
 pub(crate) struct SerfHandler {
@@ -216,6 +220,10 @@ impl EventHandler for SerfHandler {
         publish(&self.readiness, node.readiness(self.clock.now()));
         self.watchers.wake(node);
         self.followers.after_turn(node);
+        #[cfg(feature = "trust")]
+        if let Some(watcher) = &mut self.observers.keys {
+            watcher.after_turn(node);
+        }
 
         if let Some(observer) = &self.observers.metrics {
             let stats = Stats::of(node, driver, self.types.rejected());

@@ -4,17 +4,19 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use serfdom_proto::serf::{Command, Node, NodeState, Outcome};
-use serfdom_proto::swim::{SeedCommand, SeedEvent};
+use serfdom_proto::swim::{Peer, SeedCommand, SeedEvent};
 use tokio::sync::mpsc;
 
-use crate::driver::Driver;
 use crate::driver::requests::{Closed, RequestSender};
 use crate::driver::shared::SharedMachine;
 use crate::identity::NodeAddress;
 use crate::node::auto_join::joiner::{Joiner, Pending};
 use crate::node::error::Error;
 use crate::node::join::{JoinTargets, Joined};
+use crate::node::serf::Inner;
 use crate::node::serf::handler::SerfHandler;
+#[cfg(feature = "trust")]
+use crate::node::serf::key_exchange::KeyExchange;
 
 /// What a node does with the user events from before its join.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,23 +30,49 @@ pub(super) struct SerfJoiner<A> {
     requests: RequestSender<SerfHandler>,
     node: Arc<SharedMachine<Node>>,
     old_events: OldEvents,
+    #[cfg(feature = "trust")]
+    key_exchange: Option<KeyExchange>,
     addresses: PhantomData<fn() -> A>,
 }
 
 impl<A: NodeAddress> SerfJoiner<A> {
-    pub(super) fn new(driver: &Driver<SerfHandler>, old_events: OldEvents) -> Self {
+    pub(super) fn new<I>(serf: &Inner<I, A>, old_events: OldEvents) -> Self {
         Self {
-            requests: driver.requests().clone(),
-            node: driver.machine().clone(),
+            requests: serf.driver.requests().clone(),
+            node: serf.driver.machine().clone(),
             old_events,
+            #[cfg(feature = "trust")]
+            key_exchange: serf.key_exchange.clone(),
             addresses: PhantomData,
         }
     }
 
     pub(super) async fn join(&self, targets: JoinTargets) -> Result<Joined<A>, Error> {
+        // Whoever asks for a join may just have upgraded its peer.
+        #[cfg(feature = "trust")]
+        if let Some(exchange) = &self.key_exchange {
+            exchange.end_pauses(&targets.peers());
+        }
+
         let Joined { contacted, failed } = self.attempt(targets).await?;
         let contacted = contacted.iter().filter_map(|address| A::from_address(address).ok()).collect();
         Ok(Joined { contacted, failed })
+    }
+
+    /// Joins the peers. If that fails for lack of the current key, an invitation fetches the key and tries again.
+    async fn contact(&self, peers: &[Peer]) -> Result<Outcome, Error> {
+        let ignore_old = self.ignores_old_events();
+        let join = || self.requests.execute(|id| Command::Join { id, peers: peers.to_vec(), ignore_old });
+        #[cfg_attr(not(feature = "trust"), expect(unused_mut, reason = "only the exchange changes it"))]
+        let mut outcome = join().await?;
+
+        #[cfg(feature = "trust")]
+        if let (Some(exchange), Outcome::Joined { failed, .. }) = (&self.key_exchange, &mut outcome)
+            && exchange.fetch_for_join(peers, failed).await
+        {
+            return join().await;
+        }
+        Ok(outcome)
     }
 }
 
@@ -54,10 +82,9 @@ impl<A: NodeAddress> Joiner for SerfJoiner<A> {
         // The command holds for all lists, so any number will do.
         targets.hosts().for_each(|host| self.send(0, host));
         let peers = targets.peers();
-        let ignore_old = self.ignores_old_events();
 
         Box::pin(async move {
-            let outcome = self.requests.execute(|id| Command::Join { id, peers, ignore_old }).await?;
+            let outcome = self.contact(&peers).await?;
             let Outcome::Joined { contacted, failed } = outcome else { return Err(Closed.into()) };
             Ok(targets.finish(contacted, failed)?)
         })

@@ -3,14 +3,20 @@
 
 use std::io;
 
+#[cfg(feature = "trust")]
+use serfdom_proto::serf::trust::Record;
 use serfdom_proto::serf::{Command, KeyOperation, KeyReport, QueryReply};
 use serfdom_proto::swim::{Address, KeyChange, Name};
 use serfdom_proto::wire::encrypt::Key;
 use tokio::sync::oneshot;
 
+use crate::driver::requests::{RequestSender, new_command_id};
 use crate::identity::{Identity, NodeAddress};
 use crate::node::error::Error;
 use crate::node::serf::Serf;
+use crate::node::serf::handler::SerfHandler;
+#[cfg(feature = "trust")]
+use crate::node::serf::key_exchange::KeyExchange;
 
 /// Lists and changes the keys of all nodes. Returned by [`Serf::keys`].
 ///
@@ -116,29 +122,10 @@ impl<I: Identity, A: NodeAddress> KeyManager<'_, I, A> {
     pub async fn replace_local(&self, primary: &Key, others: &[Key]) -> io::Result<()> {
         let mut keys = vec![primary.clone()];
         keys.extend(others.iter().filter(|key| *key != primary).cloned());
-        self.store(keys.clone()).await?;
 
-        let mut changes: Vec<_> = keys.iter().cloned().map(KeyChange::Install).collect();
-        changes.push(KeyChange::Use(primary.clone()));
-        changes.extend(self.local().into_iter().filter(|key| !keys.contains(key)).map(KeyChange::Remove));
-        for change in changes {
-            self.serf.execute(|id| Command::ChangeKeys { id, change }).await.map_err(io::Error::other)?;
-        }
-        Ok(())
-    }
-
-    /// Writes the keyring file, after the changes of earlier key queries.
-    async fn store(&self, keys: Vec<Key>) -> io::Result<()> {
-        let (sender, written) = oneshot::channel();
-        let queued = self.serf.inner.driver.requests().run(move |handler, _| {
-            if let Some(writer) = handler.keyring_writer() {
-                writer.write(keys, move |result| drop(sender.send(result)));
-            }
-        });
-        queued.map_err(io::Error::other)?;
-
-        let result = written.await.map_err(|_| io::Error::other("the keyring file was not written"))?;
-        result.map_err(io::Error::other)
+        let requests = self.serf.inner.driver.requests();
+        store_keys(requests, keys.clone()).await?;
+        use_keys(requests, &self.local(), &keys).await
     }
 
     async fn change(&self, operation: KeyOperation, key: &[u8]) -> Result<KeyReport<I>, Error> {
@@ -160,4 +147,75 @@ impl<I: Identity, A: NodeAddress> KeyManager<'_, I, A> {
         }
         Ok(report)
     }
+}
+
+/// The part of the key exchange in the agent's rotation.
+#[cfg(feature = "trust")]
+#[doc(hidden)]
+impl KeyManager<'_> {
+    /// Whether this node fetches a key that it has missed.
+    pub fn can_fetch(&self) -> bool {
+        self.serf.inner.key_exchange.is_some()
+    }
+
+    /// Whether the primary key is from a rotation whose admin did not have this revocation.
+    pub fn predates_revocation(&self, invitation: u64) -> bool {
+        self.exchange().is_ok_and(|exchange| exchange.predates_revocation(&self.local()[0], invitation))
+    }
+
+    /// Signs that `key` replaces all earlier keys. Returns that proof, and the records that precede the key.
+    ///
+    /// # Errors
+    /// The node has no credential or no key, or has shut down.
+    pub async fn sign_rotation(&self, key: &Key) -> io::Result<(Vec<u8>, Vec<Record>)> {
+        self.exchange()?.sign_rotation(key).await
+    }
+
+    /// Stores the result of [`Self::sign_rotation`]. The records may come in several calls, with the proof in the last.
+    ///
+    /// # Errors
+    /// Those of [`Self::sign_rotation`]. Or a signature is invalid, a revocation is missing, or the disk fails.
+    pub async fn prepare_rotation(&self, records: &[Record], proof: Option<&[u8]>) -> io::Result<()> {
+        self.exchange()?.prepare_rotation(records, proof).await
+    }
+
+    fn exchange(&self) -> io::Result<&KeyExchange> {
+        self.serf
+            .inner
+            .key_exchange
+            .as_ref()
+            .ok_or_else(|| io::Error::other("it has no invitation or no key"))
+    }
+}
+
+/// Writes the keyring file, after the changes of earlier key queries.
+pub(super) async fn store_keys(requests: &RequestSender<SerfHandler>, keys: Vec<Key>) -> io::Result<()> {
+    let (sender, written) = oneshot::channel();
+    let queued = requests.run(move |handler, _| {
+        if let Some(writer) = handler.keyring_writer() {
+            writer.write(keys, move |result| drop(sender.send(result)));
+        }
+    });
+    queued.map_err(io::Error::other)?;
+
+    let result = written.await.map_err(|_| io::Error::other("the keyring file was not written"))?;
+    result.map_err(io::Error::other)
+}
+
+/// Replaces the `old` keys in memory. The first of the `new` ones becomes the primary key.
+pub(super) async fn use_keys(
+    requests: &RequestSender<SerfHandler>,
+    old: &[Key],
+    new: &[Key],
+) -> io::Result<()> {
+    let mut changes: Vec<_> = new.iter().cloned().map(KeyChange::Install).collect();
+    changes.extend(new.first().cloned().map(KeyChange::Use));
+    changes.extend(old.iter().filter(|key| !new.contains(key)).cloned().map(KeyChange::Remove));
+
+    // All are queued at once, so that a caller that stops waiting leaves no old key behind.
+    let Some(change) = changes.pop() else { return Ok(()) };
+    for change in changes {
+        requests.send(Command::ChangeKeys { id: new_command_id(), change }).map_err(io::Error::other)?;
+    }
+    requests.execute(|id| Command::ChangeKeys { id, change }).await.map(drop).map_err(io::Error::other)
 }

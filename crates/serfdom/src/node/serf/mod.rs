@@ -4,6 +4,8 @@ pub(crate) mod event;
 pub(crate) mod files;
 pub(crate) mod handler;
 mod joiner;
+#[cfg(feature = "trust")]
+mod key_exchange;
 pub(crate) mod key_manager;
 pub(crate) mod member_list;
 pub(crate) mod member_updates;
@@ -42,6 +44,8 @@ use crate::node::join::Joined;
 use crate::node::serf::event::Event;
 use crate::node::serf::handler::SerfHandler;
 use crate::node::serf::joiner::{OldEvents, SerfJoiner};
+#[cfg(feature = "trust")]
+use crate::node::serf::key_exchange::KeyExchange;
 use crate::node::serf::key_manager::KeyManager;
 use crate::node::serf::member_list::{MemberList, MemberWatch};
 use crate::node::serf::member_updates::MemberUpdates;
@@ -106,6 +110,9 @@ struct Inner<I, A> {
     members: Arc<MemberList<I, A>>,
     readiness: watch::Receiver<Readiness>,
     key_lock: RwLock<()>,
+    /// `None` without a credential or without encryption.
+    #[cfg(feature = "trust")]
+    key_exchange: Option<KeyExchange>,
     types: TypeFilter,
     /// One for each file of the node.
     flushes: Vec<Flush>,
@@ -744,7 +751,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     }
 
     fn joiner(&self, old_events: OldEvents) -> SerfJoiner<A> {
-        SerfJoiner::new(&self.inner.driver, old_events)
+        SerfJoiner::new(&self.inner, old_events)
     }
 
     /// The lock for key queries: changes are exclusive, lists are shared.

@@ -17,6 +17,8 @@ use crate::node::serf::event::Event;
 use crate::node::serf::files::{self, OpenFiles};
 use crate::node::serf::handler::{Observers, SerfHandler};
 use crate::node::serf::joiner::OldEvents;
+#[cfg(feature = "trust")]
+use crate::node::serf::key_exchange::KeyExchange;
 use crate::node::serf::member_list::MemberList;
 use crate::node::serf::subscribers::{Subscribers, subscription};
 use crate::node::serf::types::TypeFilter;
@@ -43,19 +45,23 @@ pub(super) async fn start<I: Identity, A: NodeAddress>(
 
     let files = files::open(&config).await?;
     let binding = endpoint::bind(MembershipConfig::from(config.clone()))?;
-    let (serf, events) = run(name, config, files, binding)?;
+    let (serf, events) = run(name, config, files, binding).await?;
 
     auto_join::start(serf.joiner(old_events), serf.inner.endpoint.clone(), join).await;
     Ok((serf, events))
 }
 
 /// Creates the state machine, and starts its driver.
-fn run<I: Identity, A: NodeAddress>(
+async fn run<I: Identity, A: NodeAddress>(
     name: I,
     mut config: Config,
     mut files: OpenFiles,
     binding: Binding,
 ) -> Result<Started<I, A>, StartError> {
+    let requests = RequestQueue::new();
+    #[cfg(feature = "trust")]
+    let (binding, key_exchange) = KeyExchange::start(&config, binding, requests.sender()).await;
+
     let Binding { endpoint, sockets, gossip, seed } = binding;
     let address = endpoint.advertise_addr().clone();
     let advertise = A::from_address(&address).map_err(|reason| StartError::Address { address, reason })?;
@@ -77,10 +83,14 @@ fn run<I: Identity, A: NodeAddress>(
     let writers = files.into_writers(endpoint.runtime());
     let flushes = writers.flushes();
 
-    let requests = RequestQueue::new();
     let (subscriber, events) = subscription(config.event_queue);
     let subscribers = Subscribers::new(subscriber);
-    let observers = Observers { metrics: config.metrics, transitions: config.transitions };
+    let observers = Observers {
+        metrics: config.metrics,
+        transitions: config.transitions,
+        #[cfg(feature = "trust")]
+        keys: key_exchange.as_ref().map(KeyExchange::watcher),
+    };
     let handler =
         SerfHandler::new(requests.sender(), subscribers, types.clone(), observers, writers, endpoint.clock());
     let changes = handler.watch_members();
@@ -97,6 +107,8 @@ fn run<I: Identity, A: NodeAddress>(
         members,
         readiness,
         key_lock: RwLock::new(()),
+        #[cfg(feature = "trust")]
+        key_exchange,
         types,
         flushes,
         problems,
