@@ -7,6 +7,7 @@ mod faults;
 mod gossip;
 pub(crate) mod participant;
 mod plan;
+mod preparation;
 pub(crate) mod rotation;
 
 use serfdom::{KeyReport, Member, Name, Serf, Status};

@@ -8,6 +8,7 @@ use serfdom::{Key, Name, Serf};
 use super::envelope::{Envelope, PublicKey};
 use super::faults::Faults;
 use super::participant::{APPLY, Action, BEGIN, Order};
+use super::preparation::Preparation;
 use crate::core::peers::{PeerError, call_all};
 
 /// Longest wait for a change, which includes a sync of the member's disk.
@@ -36,7 +37,9 @@ impl<'a> Sessions<'a> {
         let mut faults = Faults::default();
         for (member, session) in self.ids.clone() {
             match Envelope::seal(key, session) {
-                Ok(envelope) => orders.push((member, Order { session, action: Action::Install(envelope) })),
+                Ok(envelope) => {
+                    orders.push((member, Order { session: Some(session), action: Action::Install(envelope) }))
+                }
                 Err(_) => faults.add(&member, "the key exchange has failed"),
             }
         }
@@ -48,7 +51,7 @@ impl<'a> Sessions<'a> {
     pub(super) async fn apply(&self, action: Action) -> Result<(), Faults> {
         let mut orders = Vec::new();
         for (member, session) in self.ids.clone() {
-            orders.push((member, Order { session, action: action.clone() }));
+            orders.push((member, Order { session: Some(session), action: action.clone() }));
         }
         self.send(orders).await
     }
@@ -56,6 +59,20 @@ impl<'a> Sessions<'a> {
     async fn send(&self, orders: Vec<(Name, Order)>) -> Result<(), Faults> {
         all_or_faults::<()>(call_all(self.serf, APPLY, orders, CHANGE_TIMEOUT).await).map(drop)
     }
+}
+
+/// Returns when all these members have stored what precedes the key.
+pub(super) async fn prepare(serf: &Serf, members: &[Name], key: &Key) -> Result<(), Faults> {
+    if members.is_empty() {
+        return Ok(());
+    }
+
+    for preparation in Preparation::for_key(serf, key).await.map_err(Faults::of)? {
+        let order = Order { session: None, action: Action::Prepare(preparation) };
+        let orders = members.iter().map(|member| (member.clone(), &order)).collect();
+        all_or_faults::<()>(call_all(serf, APPLY, orders, CHANGE_TIMEOUT).await)?;
+    }
+    Ok(())
 }
 
 fn all_or_faults<T>(results: Vec<(Name, Result<T, PeerError>)>) -> Result<Vec<(Name, T)>, Faults> {

@@ -15,6 +15,7 @@ use super::enforces_encryption;
 use super::envelope::{Envelope, KeyPair, PublicKey};
 use super::exclusion_file::{Exclusion, ExclusionFile, ReadError};
 use super::faults::NAMED_MAX;
+use super::preparation::Preparation;
 use crate::config::Config;
 use crate::history::History;
 use crate::model::confirmation::unlisted_absent;
@@ -45,18 +46,29 @@ pub(crate) struct Readiness {
     pub(super) alive: usize,
     /// The first absent members that are not excluded.
     pub(super) failed: Vec<String>,
+    /// Whether the node takes part in the key exchange. Agents up to 0.2.0 do not.
+    #[serde(default)]
+    pub(super) can_fetch: bool,
+}
+
+impl Readiness {
+    pub(super) fn incomplete(&self) -> Option<&Exclusion> {
+        self.exclusion.as_ref().filter(|exclusion| !exclusion.is_complete)
+    }
 }
 
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Order {
-    /// The result of [`BEGIN`].
-    pub(super) session: PublicKey,
+    /// The result of [`BEGIN`]. `None` for [`Action::Prepare`].
+    pub(super) session: Option<PublicKey>,
     pub(super) action: Action,
 }
 
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Action {
+    /// Store what precedes a new key. A rotation through gossip sends it too.
+    Prepare(Preparation),
     /// Add this key, which becomes the key of the session.
     Install(Envelope),
     /// Encrypt with it.
@@ -158,6 +170,7 @@ impl Participant {
             listed: BTreeSet::new(),
             alive: 0,
             failed: Vec::new(),
+            can_fetch: serf.keys().can_fetch(),
         };
 
         let members = serf.members();
@@ -194,20 +207,23 @@ impl Participant {
 
     pub(super) async fn apply(&self, serf: &Serf, history: &History, order: Order) -> Result<(), Rejection> {
         let mut state = self.state.lock().await;
-        let session = state.session.as_mut().filter(|session| session.id == order.session);
-        let session = session.ok_or(Rejection::NoSession)?;
+        let session = state.session.as_mut().filter(|session| Some(session.id) == order.session);
+        let session = session.ok_or(Rejection::NoSession);
 
         match order.action {
-            Action::Install(envelope) => session.install(serf, envelope).await,
-            Action::Use => session.make_primary(serf).await,
+            Action::Prepare(preparation) => Ok(preparation.store(serf).await?),
+            Action::Install(envelope) => session?.install(serf, envelope).await,
+            Action::Use => session?.make_primary(serf).await,
             Action::Remove => {
+                let session = session?;
                 session.remove_others(serf).await?;
                 // The prune of another agent can arrive before the order for this one.
                 history.set_excluded(&session.excluded);
                 Ok(())
             }
-            Action::Prune => session.prune(serf).await,
+            Action::Prune => session?.prune(serf).await,
             Action::End => {
+                let session = session?;
                 // Gossip that was under way at the first prune can have brought a member back.
                 session.prune(serf).await?;
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use serfdom::proto::serf::trust::covers_name;
+use serfdom::trust::Role;
 use serfdom::{Member, Name, Serf, Status};
 use serfdom_client::remote::keys::Options;
 
@@ -10,12 +12,20 @@ use super::faults::{Faults, first_of};
 use super::gossip::KeyQueries;
 use super::participant::{CHECK, Readiness};
 use crate::core::peers::call_all;
+use crate::model::trust::key_fingerprints;
 use crate::support::text::{logged_name, printable};
 
 /// Longest wait for the response of an agent.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 const ABSENT_REMEDY: &str = "start it, remove it with `serf force-leave`, or add -exclude for it";
+/// Where `-exclude` is no way out. `serf revoke` has no such flag.
+const REMOVAL_REMEDY: &str = "start it, or remove it with `serf force-leave`";
+const INVITED_REMEDY: &str = "if it is down, run the command again when `serf members` lists it as failed";
+const STILL_INVITED: &str = "has a valid invitation, with which it would fetch the new key; shut it out with `serf revoke`, or \
+    leave out its -exclude if it is only down";
+const FETCHES_AFTER_AUDIT: &str = "an excluded member has a valid invitation, so it can fetch the new key from \
+    any member without 'trust_audit'; end the audit mode, and run `serf revoke`";
 const NO_KEYRING_FILE: &str =
     "no keyring_file, so a restart would lose the key; set keyring_file and keyring_create, and restart it";
 const UNKNOWN_KEYRING_FILE: &str = "does not report whether it has a keyring_file, like HashiCorp's Serf; \
@@ -34,8 +44,18 @@ pub(super) struct Plan<'a> {
     pub(super) recipients: Vec<Member>,
     /// Their names.
     pub(super) names: BTreeSet<Name>,
-    /// The members that have left, and are not excluded.
+    /// The recipients that can hand the key to others, so that they need a preparation.
+    pub(super) key_servers: Vec<Name>,
+    /// The members that have left, are not excluded, and have no invitation.
     left: Vec<String>,
+    /// The patterns of names of the valid invitations. Empty unless this node enforces roles.
+    invited: Vec<String>,
+    /// The invited members that have failed or left.
+    absent: BTreeSet<Name>,
+    /// Whether an interrupted rotation has locked the keys of a member, so that only calls can change them.
+    has_locks: bool,
+    /// Whether a revoked machine would read a key in gossip, and calls can avoid that.
+    avoids_gossip: bool,
 }
 
 impl<'a> Plan<'a> {
@@ -43,13 +63,37 @@ impl<'a> Plan<'a> {
     pub(super) async fn check(serf: &'a Serf, options: &'a Options) -> Result<Self, Faults> {
         check_local_node(serf, options)?;
 
-        let mut plan =
-            Self { serf, options, recipients: Vec::new(), names: BTreeSet::new(), left: Vec::new() };
+        let trust = serf.trust().status();
+        let invitations = trust.iter().filter(|trust| !trust.is_audit).flat_map(|trust| &trust.invitations);
+        let mut plan = Self {
+            serf,
+            options,
+            recipients: Vec::new(),
+            names: BTreeSet::new(),
+            key_servers: Vec::new(),
+            left: Vec::new(),
+            invited: invitations.map(|invitation| invitation.names.clone()).collect(),
+            absent: BTreeSet::new(),
+            has_locks: false,
+            avoids_gossip: false,
+        };
+
         let mut faults = Faults::default();
         plan.select_recipients(&mut faults);
+
+        let keys = key_fingerprints(serf);
+        let mut intents = trust.iter().flat_map(|trust| &trust.intents);
+        plan.avoids_gossip = intents.any(|intent| intent.exposed_keys.iter().any(|key| keys.contains(key)))
+            && plan.recipients.iter().all(Member::accepts_calls);
+
         plan.check_agents(&mut faults).await;
+        plan.check_excluded(&mut faults);
         faults.into_result()?;
 
+        // In the audit mode any member may rotate, but only an admin can sign for the key.
+        if trust.is_none_or(|trust| trust.own.role != Role::ADMIN) {
+            plan.key_servers.clear();
+        }
         if !plan.is_direct() {
             plan.check_keyring_files().await?;
         }
@@ -58,7 +102,7 @@ impl<'a> Plan<'a> {
 
     /// Whether the key travels only in calls, and never through gossip.
     pub(super) fn is_direct(&self) -> bool {
-        self.options.is_direct || !self.options.excluded.is_empty()
+        self.options.is_direct || !self.options.excluded.is_empty() || self.has_locks || self.avoids_gossip
     }
 
     pub(super) fn queries(&self) -> KeyQueries<'_> {
@@ -66,25 +110,58 @@ impl<'a> Plan<'a> {
     }
 
     pub(super) fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.absence_warnings();
+        if self.invited.is_empty() && self.options.excluded.iter().any(|name| self.is_verified(&name.into()))
+        {
+            warnings.push(FETCHES_AFTER_AUDIT.to_owned());
+        }
         if self.left.is_empty() {
-            return Vec::new();
+            return warnings;
         }
 
         let left = first_of(&self.left);
-        let mut warnings =
-            vec![format!("these members have left, and need the new key before they return: {left}")];
+        warnings.push(format!("these members have left, and need the new key before they return: {left}"));
         if self.is_direct() {
             warnings.push(REPLACE_BEFORE_START.to_owned());
         }
         warnings
     }
 
-    /// Fails with this reason for each member that has joined since the check.
+    fn absence_warnings(&self) -> Vec<String> {
+        let (mut recent, mut old) = (Vec::new(), Vec::new());
+        for name in &self.absent {
+            let is_old = self.serf.member(name).is_some_and(|member| is_old_release(&member));
+            if is_old { &mut old } else { &mut recent }.push(logged_name(name.as_bytes()));
+        }
+
+        let mut warnings = Vec::new();
+        if !recent.is_empty() {
+            warnings.push(format!(
+                "these members are down or cut off, and keep the old key until they return and fetch the new one, \
+                 which needs a version after 0.2.0: {}",
+                first_of(&recent)
+            ));
+        }
+        if !old.is_empty() {
+            warnings.push(format!(
+                "these members are down or cut off, and run Serfdom 0.2.0, which cannot fetch the new key: {}; \
+                 upgrade them before they return",
+                first_of(&old)
+            ));
+        }
+        warnings
+    }
+
+    /// Fails with this reason for each member that has joined since the check, and cannot fetch the key.
     pub(super) fn check_newcomers(&self, reason: &str) -> Result<(), Faults> {
         let mut faults = Faults::default();
         for member in self.serf.members().iter() {
-            let is_planned = self.names.contains(&member.name) || self.is_excluded(member);
-            if !is_planned && member.status != Status::Left {
+            let is_planned = self.names.contains(&member.name)
+                || self.is_excluded(member)
+                || self.absent.contains(&member.name);
+            let can_fetch =
+                self.is_invited(&member.name) && member.agent_version().is_some() && !is_old_release(member);
+            if !is_planned && !can_fetch && member.status != Status::Left {
                 faults.add(&member.name, reason);
             }
         }
@@ -95,21 +172,57 @@ impl<'a> Plan<'a> {
         str::from_utf8(member.name.as_bytes()).is_ok_and(|name| self.options.excluded.contains(name))
     }
 
+    /// Without the signed state of an absent member, only its name shows its invitation.
+    fn is_invited(&self, name: &Name) -> bool {
+        self.invited.iter().any(|names| covers_name(names, name.as_bytes()))
+    }
+
+    fn is_verified(&self, name: &Name) -> bool {
+        matches!(self.serf.trust().member(name), Some(Ok(_)))
+    }
+
+    fn remedy(&self, absent: &Name) -> &'static str {
+        match (self.is_invited(absent), self.options.is_direct) {
+            (true, _) => INVITED_REMEDY,
+            (false, true) => REMOVAL_REMEDY,
+            (false, false) => ABSENT_REMEDY,
+        }
+    }
+
+    fn add_failed(&mut self, name: &Name, faults: &mut Faults) {
+        // Only a revocation is urgent enough to lock a member out until its upgrade.
+        let is_old = self.serf.member(name).is_some_and(|member| is_old_release(&member));
+        if self.is_invited(name) && is_old && !self.options.is_direct {
+            faults.add(name, format_args!("has failed, and would be locked out, because Serfdom 0.2.0 cannot fetch a key; {REMOVAL_REMEDY}"));
+        } else if self.is_invited(name) {
+            self.absent.insert(name.clone());
+        } else {
+            faults.add(name, format_args!("has failed, and would be locked out; {}", self.remedy(name)));
+        }
+    }
+
+    /// `-exclude` must not report success for a machine that comes straight back. `serf revoke` checks that itself.
+    fn check_excluded(&self, faults: &mut Faults) {
+        for name in self.options.excluded.iter().filter(|_| !self.options.is_direct).map(Name::from) {
+            let is_alive = self.serf.member(&name).is_some_and(|member| member.status == Status::Alive);
+            if self.is_invited(&name) && (!is_alive || self.is_verified(&name)) {
+                faults.add(&name, STILL_INVITED);
+            }
+        }
+    }
+
     fn select_recipients(&mut self, faults: &mut Faults) {
-        let is_direct = self.is_direct();
         for member in self.serf.members().iter() {
             if self.is_excluded(member) {
                 continue;
             }
 
             match member.status {
+                Status::Left if self.is_invited(&member.name) => _ = self.absent.insert(member.name.clone()),
                 Status::Left => self.left.push(logged_name(member.name.as_bytes())),
                 Status::Leaving => faults.add(&member.name, "is leaving; wait until it has left"),
-                Status::Failed | Status::None => faults.add(&member.name, has_failed()),
+                Status::Failed | Status::None => self.add_failed(&member.name, faults),
                 Status::Alive => {
-                    if is_direct && !member.accepts_calls() {
-                        faults.add(&member.name, NO_CALLS);
-                    }
                     self.names.insert(member.name.clone());
                     self.recipients.push(member.clone());
                 }
@@ -117,14 +230,22 @@ impl<'a> Plan<'a> {
         }
     }
 
-    async fn check_agents(&self, faults: &mut Faults) {
+    async fn check_agents(&mut self, faults: &mut Faults) {
         let excluded = &self.options.excluded;
         let agents = self.recipients.iter().filter(|member| member.accepts_calls());
         let requests = agents.map(|member| (member.name.clone(), excluded)).collect();
 
+        let results = call_all::<Readiness>(self.serf, CHECK, requests, CHECK_TIMEOUT).await;
+
+        self.has_locks = !self.invited.is_empty()
+            && results.iter().any(|(_, result)| result.as_ref().is_ok_and(|it| it.incomplete().is_some()));
+        for member in self.recipients.iter().filter(|member| self.is_direct() && !member.accepts_calls()) {
+            faults.add(&member.name, NO_CALLS);
+        }
+
         let mut unknown = excluded.clone();
         let mut most_alive = 0;
-        for (member, result) in call_all::<Readiness>(self.serf, CHECK, requests, CHECK_TIMEOUT).await {
+        for (member, result) in results {
             match result {
                 Ok(readiness) => {
                     self.check_agent(&member, &readiness, faults);
@@ -134,7 +255,7 @@ impl<'a> Plan<'a> {
                     let pruned = readiness.exclusion.map(|exclusion| exclusion.excluded).unwrap_or_default();
                     unknown.retain(|name| !readiness.listed.contains(name) && !pruned.contains(name));
                 }
-                Err(error) => faults.add(&member, format_args!("{error}; {ABSENT_REMEDY}")),
+                Err(error) => faults.add(&member, format_args!("{error}; {}", self.remedy(&member))),
             }
         }
 
@@ -145,13 +266,18 @@ impl<'a> Plan<'a> {
                  again in a moment"
             ));
         }
-        for name in unknown {
+        // The names of `serf revoke` are not typed, and the run of another admin may have pruned them.
+        for name in unknown.into_iter().filter(|_| !self.options.is_direct || self.invited.is_empty()) {
             faults.add(&name.into(), "no member has this name; see `serf members`");
         }
     }
 
-    fn check_agent(&self, member: &Name, readiness: &Readiness, faults: &mut Faults) {
+    fn check_agent(&mut self, member: &Name, readiness: &Readiness, faults: &mut Faults) {
         let excluded = &self.options.excluded;
+        // While the admin key is being replaced, a member in the audit mode may have the other one.
+        if readiness.can_fetch && (!self.invited.is_empty() || self.is_verified(member)) {
+            self.key_servers.push(member.clone());
+        }
 
         // An agent sets this flag before it asks the others. Of two rotations, at least one therefore stops here.
         if readiness.is_rotating && member != self.serf.name() {
@@ -169,8 +295,9 @@ impl<'a> Plan<'a> {
             let remedy = "set gossip_verify_incoming and gossip_verify_outgoing to true";
             faults.add(member, format_args!("allows unencrypted gossip, which needs no key; {remedy}"));
         }
-        if let Some(exclusion) = &readiness.exclusion
-            && !exclusion.is_complete
+        // With roles, calls reach only verified members. So any admin can finish without knowing the earlier names.
+        if let Some(exclusion) = readiness.incomplete()
+            && self.invited.is_empty()
             && !exclusion.excluded.is_subset(excluded)
         {
             faults.add(member, format_args!("an exclusion is incomplete; add {}", exclusion.flags()));
@@ -179,7 +306,7 @@ impl<'a> Plan<'a> {
         for failed in &readiness.failed {
             let failed = Name::from(failed);
             if self.serf.member(&failed).is_none() {
-                faults.add(&failed, has_failed());
+                self.add_failed(&failed, faults);
             }
         }
     }
@@ -199,8 +326,9 @@ impl<'a> Plan<'a> {
     }
 }
 
-fn has_failed() -> String {
-    format!("has failed, and would be locked out; {ABSENT_REMEDY}")
+/// Whether the member is an agent with invitations, but without the key exchange.
+fn is_old_release(member: &Member) -> bool {
+    member.agent_version().is_some_and(|version| version.starts_with("0.2."))
 }
 
 fn check_local_node(serf: &Serf, options: &Options) -> Result<(), Faults> {

@@ -12,7 +12,7 @@ use serfdom_client::remote::keys::{Options, Progress, Recipient, Step};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
-use super::direct::Sessions;
+use super::direct::{Sessions, prepare};
 use super::envelope::PublicKey;
 use super::faults::Faults;
 use super::participant::{Action, Order, Participant, Readiness, Rejection};
@@ -25,6 +25,7 @@ const KEY_LEN: usize = 32;
 
 const JOINED_EARLY: &str =
     "has joined during the rotation; the next one includes it, unless you add -exclude for it";
+const JOINED_UNINVITED: &str = "has joined during the rotation, and cannot fetch the new key";
 const JOINED_LATE: &str =
     "has joined during the rotation, and may lack the new key; give it the key, and restart it";
 
@@ -144,6 +145,7 @@ impl Rotation {
         self.begin(Step::Check);
         let key = generate_key()?;
         let plan = Plan::check(&self.serf, &self.options).await?;
+        prepare(&self.serf, &plan.key_servers, &key).await?;
         self.announce(&plan);
 
         if plan.is_direct() {
@@ -178,7 +180,7 @@ impl Rotation {
         self.begin(Step::Install);
         let sessions = Sessions::begin(&self.serf, &plan.names, &self.options.excluded).await?;
         sessions.install(key).await?;
-        plan.check_newcomers(JOINED_EARLY)?;
+        plan.check_newcomers(if self.options.is_direct { JOINED_UNINVITED } else { JOINED_EARLY })?;
 
         // No member is unlocked while another one accepts the old key: that one would relay a list of keys.
         for (step, action) in [
