@@ -11,6 +11,7 @@ extern crate self as serfdom_agent;
 mod containers;
 mod filter;
 mod hcl;
+mod key_exchange;
 mod mdns;
 mod model;
 mod node;
@@ -42,6 +43,7 @@ mod wire;
 pub use containers::labels;
 pub use filter::filter;
 pub use hcl::hcl;
+pub use key_exchange::key_exchange;
 pub use mdns::mdns;
 pub use node::node;
 pub use state_file::state_file;
@@ -51,11 +53,12 @@ pub use trust::{records, trust};
 pub type Target = fn(&[u8]);
 
 /// Name and function of each target.
-pub const TARGETS: [(&str, Target); 16] = [
+pub const TARGETS: [(&str, Target); 17] = [
     ("codec", codec),
     ("compressed", compressed),
     ("filter", filter),
     ("hcl", hcl),
+    ("key_exchange", key_exchange),
     ("labels", labels),
     ("mdns", mdns),
     ("node", node),
@@ -142,5 +145,5 @@ mod tests {
         };
     }
 
-    targets!(codec compressed filter hcl labels mdns node packet queries records rpc sealed snapshot state_file stream trust);
+    targets!(codec compressed filter hcl key_exchange labels mdns node packet queries records rpc sealed snapshot state_file stream trust);
 }

@@ -59,6 +59,7 @@ pub fn of(target: &str) -> Seeds {
         "records" => crate::trust::record_seeds(),
         "trust" => crate::trust::trust_seeds(),
         "hcl" => crate::hcl::seeds(),
+        "key_exchange" => crate::key_exchange::seeds(),
         "mdns" => crate::mdns::seeds(),
         other => panic!("no target is called {other}"),
     }
