@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
@@ -15,6 +16,7 @@ from pathlib import Path
 from agents import Agent, await_members
 from harness import run, until, write
 from releases import instances, isolate_with_release, succeeds, values
+from testbed.trust import revoked, roles, verified
 
 KEY = "cg8StVXbQJ0gPvMd9o7yrg=="
 SETTINGS = {
@@ -363,6 +365,67 @@ def upgrade_under_writes(old: str, new: str) -> None:
     print(f"ok: {len(writer.stored)} values and {len(writer.deleted)} deletions outlast an upgrade under writes, and SIGKILL")
 
 
+def use_admin_commands(admin_program: str, old: str, new: str, first_number: int) -> None:
+    """In a cluster of its own, members and newcomers of both programs keep all values."""
+    settings = {"data_dir": "data", "deletion_retention": "1s"}
+    numbers = itertools.count(first_number)
+    admin = Agent(admin_program, next(numbers), settings)
+    agents = [admin]
+
+    def sign(command: str) -> str:
+        return admin.command(f"{command} -admin-key={admin.name}.key")
+
+    def invite(program: str) -> Agent:
+        agent = Agent(program, next(numbers), settings)
+        agent.settings |= json.loads(sign(f"invite {agent.name} -role=web"))
+        agent.start()
+        agents.append(agent)
+        for member in agents:
+            until(f"the verified members at {member.name}", partial(verified, member), {it.name for it in agents})
+        until(f"the values at {agent.name}", partial(values, agent), values(admin))
+        return agent
+
+    admin.settings |= json.loads(sign(f"trust init -new {admin.name}"))
+    admin.start()
+    sign("trust role web -value='*'")
+    old_member, new_member, stolen = invite(old), invite(new), invite(old)
+    for agent in agents:
+        for arguments in [f"put {agent.name} x", f"put gone/{agent.name} x", f"delete gone/{agent.name}"]:
+            agent.command(f"kv -copies=4 {arguments}")
+    wanted = {agent.name: {"key": agent.name, "value": "x"} for agent in agents}
+
+    invitation = json.loads(sign(f"revoke {stolen.name} -format=json"))["invitation"]
+    assert keyring(admin) == keyring(old_member) == keyring(new_member) != keyring(stolen)
+    stolen.stop()
+    agents.remove(stolen)
+
+    # A collection only affects writes that are older than the retention.
+    time.sleep(1.5)
+    sign("trust collect")
+    if admin_program == new:
+        sign("trust role unused")
+        sign("trust role unused -delete")
+
+    for agent in [old_member, new_member]:
+        agent.command(f"kv put -copies=3 gone/{agent.name} back")
+        wanted[f"gone/{agent.name}"] = {"key": f"gone/{agent.name}", "value": "back"}
+    sign("trust role web -value='status/*' -force")
+
+    for agent in [old_member, new_member]:
+        agent.stop(signal.SIGTERM)
+        agent.start()
+        invite(agent.program)
+    for agent in agents:
+        until(f"the values at {agent.name}", partial(values, agent), wanted)
+        until(f"the roles at {agent.name}", partial(roles, agent), {"admin": {}, "web": {"value": ["status/*"]}})
+        assert revoked(agent) == {invitation}
+    sign("trust collect")
+
+    for agent in agents:
+        agent.stop()
+    print(f"ok: the {'new' if admin_program == new else 'old'} program revokes, collects and narrows a role")
+
+
 def test(new, old):
     programs = {"old": old, "new": new}
     agents = [Agent(programs[age], number, SETTINGS) for number, age in enumerate(["old", "old", "new", "new"], 1)]
@@ -396,6 +459,9 @@ def test(new, old):
         use_everything(Client(f"upgraded-after-{stop.name}", new, agent), agents)
 
     upgrade_under_writes(old, new)
+    if not is_0_1(old):
+        use_admin_commands(new, old, new, 21)
+        use_admin_commands(old, old, new, 31)
 
 
 if __name__ == "__main__":

@@ -5,6 +5,7 @@ import json
 import os
 import signal
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
@@ -21,7 +22,8 @@ class Cluster:
 
     def __init__(self, program, first_number, has_roles):
         numbers = range(first_number, first_number + 4)
-        *self.agents, self.absent = [Agent(program, n, {"data_dir": "data", "http_addr": f"127.0.0.{n}:7374"}) for n in numbers]
+        settings = {"data_dir": "data"} | ({"deletion_retention": "1s"} if has_roles else {})
+        *self.agents, self.absent = [Agent(program, n, settings | {"http_addr": f"127.0.0.{n}:7374"}) for n in numbers]
         for agent in [*self.agents, self.absent]:
             install(agent, program)
 
@@ -31,6 +33,8 @@ class Cluster:
         # The status and the weight of each instance of the service `jobs`.
         self.jobs = {}
         self.changes = 0
+        self.revoked = []
+        self.guest = Agent(program, numbers.stop, settings | {"http_addr": f"127.0.0.{numbers.stop}:7374"})
 
     def start(self):
         everyone = [*self.agents, self.absent]
@@ -50,6 +54,9 @@ class Cluster:
             agent.start()
             await_ready(agent)
         await_members(everyone)
+        if self.admin_key:
+            self.revoke_guest()
+            await_members(everyone)
 
         self.agents[-1].command("drain -reason=disk on")
         for agent in self.agents:
@@ -62,6 +69,23 @@ class Cluster:
             until(f"the failure at {agent.name}", lambda it=agent: it.statuses()[self.absent.name], "failed")
         self.change(self.admin)
         self.verify()
+        if self.admin_key:
+            # The deletion that the absent member has missed must be older than its retention.
+            time.sleep(1.5)
+            self.sign("trust collect -force")
+            self.verify()
+
+    def revoke_guest(self):
+        """Leaves a value of a revoked writer, and a new key."""
+        self.guest.settings |= json.loads(self.sign(f"invite {self.guest.name} -role=worker"))
+        self.guest.start()
+        await_ready(self.guest)
+        await_members([*self.agents, self.absent, self.guest])
+        self.guest.command("kv put -copies=5 app/guest x")
+        self.values["app/guest"] = {"key": "app/guest", "value": "x"}
+
+        self.revoked.append(json.loads(self.sign(f"revoke {self.guest.name} -format=json"))["invitation"])
+        self.guest.stop()
 
     def sign(self, command):
         return self.admin.command(f"{command} {self.admin_key}")
@@ -107,6 +131,7 @@ class Cluster:
                 events = {f"change-{number + 1}" for number in range(self.changes)}
                 until(f"the role at {agent.name}", partial(allowed_events, agent), events)
                 assert succeeds(agent, "event other") == (agent is self.admin), f"the rights of {agent.name}"
+                assert json.loads(agent.command("trust list -format=json"))["revoked"] == self.revoked
 
             set_aside = run(f"find {agent.name}/data -name '*.*-[0-9]*' -o -name 'dropped-values-*'")
             assert not set_aside, f"{agent.name} has not used its files: {set_aside}"
@@ -139,6 +164,11 @@ class Cluster:
         self.agents.insert(1, self.absent)
         self.absent.start()
         await_members(self.agents)
+        if self.admin_key:
+            # Its tombstone has been collected, so the member sets this value aside, and no other.
+            file = "data/dropped-values-1.json"
+            until("the dropped values", lambda: [it["key"] for it in json.loads(self.absent.read(file))["values"]], ["app/0/temporary"])
+            os.remove(f"{self.absent.name}/{file}")
         self.verify()
 
 

@@ -91,7 +91,10 @@ class Faults:
         self._replace(lost)
 
     def rotate(self) -> None:
-        self._change_key("keys -rotate")
+        if self.cluster.has_roles:
+            self.command(self.cluster.admin, "keys -rotate")
+        else:
+            self._change_key("keys -rotate")
 
     def revoke(self) -> None:
         # The spot machines share an invitation, so they cannot be revoked one by one.
@@ -121,7 +124,7 @@ class Faults:
         self.cluster.start([self.cluster.add("spot", old.host if same_address else None) for old in machines])
 
     def _change_key(self, command: str, arguments: str = "") -> None:
-        """A machine that has left or not yet joined would miss the key and need an operator, so all must be there."""
+        """All machines must be there. One that is away could miss the key or retain a value, and so need an operator."""
         cluster = self.cluster
 
         def unlisted() -> list[str]:
@@ -133,7 +136,9 @@ class Faults:
             return
 
         self.command(cluster.admin, command, arguments)
-        cluster.key = json.loads(cluster.admin.read("keyring"))[0]
+        # With invitations, new machines keep starting with the first key, as from an old image.
+        if not cluster.has_roles:
+            cluster.key = json.loads(cluster.admin.read("keyring"))[0]
 
 
 FAULTS = [name for name in vars(Faults) if not name.startswith("_")]

@@ -74,4 +74,4 @@ class Workload:
 
 def awaits_role(response: Response) -> bool:
     """A new machine cannot write until it has received its role from a peer."""
-    return response.status in (403, 503) and "has not arrived yet" in response.body
+    return response.status == 503 and "has not arrived yet" in response.body
