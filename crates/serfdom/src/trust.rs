@@ -206,8 +206,8 @@ impl Trust<'_> {
     }
 
     /// Frees the room of the deletions that are older than their retention, and signs the values of this node that lack a
-    /// valid signature. A member that is down can lose an equally old write of a deleted key. If the collections have
-    /// forgotten more than 16,000 keys, that applies to any new key.
+    /// valid signature. Whenever the forgotten keys add up to more than 4,000, a member that is down can lose its equally
+    /// old writes.
     ///
     /// # Errors
     /// Those of [`Trust::define_role`], or a live member has not confirmed that it has the same values.

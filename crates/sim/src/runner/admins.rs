@@ -35,6 +35,8 @@ struct Admins<'a> {
     ledger: Ledger,
     /// The nodes whose revocation has begun.
     revoked: BTreeSet<NodeIndex>,
+    /// Those of them that a new gossip key has shut out by now.
+    shut_out: BTreeSet<NodeIndex>,
     tracer: Tracer<'a>,
 }
 
@@ -50,6 +52,7 @@ pub fn run_admins(seed: u64, tracer: Option<Tracer<'_>>) -> Result<Completed, Vi
         key: AdminKey::new(&ModelSignatures, &[0; 32]),
         ledger: Ledger::default(),
         revoked: BTreeSet::new(),
+        shut_out: BTreeSet::new(),
         tracer: if let Some(tracer) = tracer { tracer } else { &mut |_, _| {} },
     };
 
@@ -210,6 +213,9 @@ impl Admins<'_> {
     }
 
     fn start(&mut self, at: NodeIndex) {
+        if self.shut_out.contains(&at) {
+            return;
+        }
         self.note(at, format_args!("starts"));
         let result =
             self.sim.start_with(at, |config| (config.awaits_join, config.trust_audit) = (true, false));
@@ -289,6 +295,7 @@ impl Admins<'_> {
         self.sim.network.heal();
         self.wait(SECOND)?;
         self.revoked.iter().for_each(|at| self.sim.kill(*at));
+        self.shut_out.clone_from(&self.revoked);
         for at in self.members() {
             if self.sim.node(at).is_none_or(|node| node.config().trust_audit) {
                 self.start(at);

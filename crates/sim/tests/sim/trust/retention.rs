@@ -3,7 +3,7 @@
 use serfdom_proto::serf::state::Write;
 use serfdom_proto::serf::trust::TrustError;
 use serfdom_proto::serf::{Failure, Outcome};
-use serfdom_sim::{NodeIndex, Sim, run_admins};
+use serfdom_sim::{NodeIndex, Sim, Stall, run_admins};
 
 use crate::trust::{
     SECOND, SIX_MINUTES, add_newcomer, add_record, admin, await_agreement, begin_write, cluster, date,
@@ -100,7 +100,19 @@ fn forced_collection_undoes_no_write_of_a_member_that_was_away() {
 
 #[test]
 fn random_admin_commands_break_no_rule() {
-    for seed in 0..20 {
+    for seed in (0..10).chain([4006, 4612, 5063]) {
         assert_eq!(run_admins(seed, None).err(), None, "seed {seed}");
     }
+}
+
+#[test]
+fn collection_does_not_skip_a_member_that_returns_during_its_comparison() {
+    let sim = &mut cluster(3);
+    sim.kill(2);
+    sim.run(15 * SECOND);
+    sim.stall_for(1, Stall::Frozen, SECOND);
+
+    let id = begin_write(sim, 0, Write::record_with(admin().raise_floor(1), None, false));
+    restart(sim, 2, 0);
+    assert_eq!(outcome(sim, id), Outcome::Failed(Failure::Trust(TrustError::NotAgreed("n0002".into()))));
 }

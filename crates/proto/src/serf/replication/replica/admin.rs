@@ -115,6 +115,8 @@ impl Replica {
         let stamp = newest.unwrap_or_default().max(current.stamp.saturating_add(1));
 
         let old = deletions().filter(|entry| entry.stamp <= stamp);
-        current.raised(stamp, old.map(|entry| entry.key.as_bytes()))
+        let written_at =
+            |key: &Name| self.sets.rival(Set::Values, key.as_bytes()).map_or(0, Entry::written_at);
+        current.raised(stamp, old.map(|entry| (entry.position, written_at(entry.key))))
     }
 }

@@ -1,6 +1,7 @@
 //! The entries of the shared values, their former versions, and the rules by which they are admitted.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::serf::context::Context;
 use crate::serf::event::Event;
@@ -19,6 +20,9 @@ use crate::serf::state::member_state::check_key;
 use crate::serf::trust::TrustError;
 use crate::serf::trust::records::Records;
 use crate::swim::{Host, Instant, Name};
+
+/// How long an entry stays below a floor that covers all keys. Unless its key was deleted, a peer brings a valid one meanwhile.
+const GRACE: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Debug, Default)]
 pub(crate) struct Entries {
@@ -83,7 +87,7 @@ impl Entries {
     ) -> Result<(), Merged> {
         check_limits(cx, entry, is_valid(entry), self.is_full(entry, stored))?;
         let records = cx.verifier.as_ref().map(|verifier| &verifier.records);
-        if records.is_some_and(|records| records.floor.covers(entry.key.as_bytes(), entry.stamp)) {
+        if records.is_some_and(|records| entry.is_covered_by(&records.floor)) {
             return Err(Merged::Refused);
         }
 
@@ -207,8 +211,10 @@ impl Entries {
             }
         } else if !self.store.stand_in(key).is_some_and(admits) {
             self.store.set_visible(&entry.key, false);
-            if verifier.records.floor.covers(key, entry.stamp) {
+            if entry.is_deleted_by(&verifier.records.floor) {
                 self.retention.collect(cx.now(), entry);
+            } else if entry.is_covered_by(&verifier.records.floor) {
+                self.retention.collect(cx.now() + GRACE, entry);
             } else {
                 self.retention.retain(cx.now(), entry);
             }
@@ -242,8 +248,7 @@ pub(crate) fn is_valid(entry: &Entry) -> bool {
 
 /// Whether a node with these records accepts a shared value whose signature, if it has one, is valid.
 fn admits_value(records: &Records, is_enforcing: bool, entry: &Entry) -> bool {
-    !records.floor.covers(entry.key.as_bytes(), entry.stamp)
-        && (!is_enforcing || authorize_value(records, entry).is_ok())
+    !entry.is_covered_by(&records.floor) && (!is_enforcing || authorize_value(records, entry).is_ok())
 }
 
 pub(crate) fn authorize_value(records: &Records, entry: &Entry) -> Result<(), TrustError> {

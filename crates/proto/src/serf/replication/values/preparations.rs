@@ -55,7 +55,7 @@ impl Values {
         cx: &mut Context,
         command: CommandId,
         write: Box<RecordWrite>,
-        peers: Vec<Name>,
+        mut peers: Vec<Name>,
     ) {
         // The date includes the writes that this node has missed.
         let index = self.store().index();
@@ -65,6 +65,9 @@ impl Values {
         for peer in &peers {
             comparison.add(cx, peer);
         }
+
+        // A member that returns meanwhile has not been compared, so the roster counts as it is now.
+        peers.extend(self.kinship.first_absent().filter(|_| write.needs_absent).cloned());
 
         let base = if write.is_collection() && !write.is_forced { LONG_PATIENCE } else { PATIENCE };
         let patience = base + Duration::from_secs((index.len() / ENTRIES_PER_SECOND) as u64);

@@ -4,13 +4,9 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::iter;
 use core::ops::Bound;
-use core::time::Duration;
 
 use crate::serf::state::entry::Entry;
 use crate::swim::{Instant, Name, TimeMap};
-
-/// How long a collected entry stays. If its key was not deleted after all, a peer brings a valid entry meanwhile.
-const GRACE: Duration = Duration::from_secs(5 * 60);
 
 /// The keys of these values. They stay readable, but no peer receives them.
 #[derive(Debug, Default)]
@@ -68,10 +64,10 @@ impl Retention {
         }
     }
 
-    pub(super) fn collect(&mut self, now: Instant, entry: &Entry) {
+    pub(super) fn collect(&mut self, due: Instant, entry: &Entry) {
         if !self.is_collected(entry.key.as_bytes()) {
             self.remove(&entry.key);
-            self.collected.insert(entry.key.clone(), now + GRACE, ());
+            self.collected.insert(entry.key.clone(), due, ());
         }
     }
 

@@ -94,7 +94,7 @@ impl Batch {
             && let Some(entry) = write.pending.pop()
         {
             let current = self.current(sets, &entry.key);
-            // An admin's own entry is replaced by any other. That of a peer must be the latest write.
+            // An entry of this node must still be the current one. An adopted one must not be older than that.
             let is_replaced = match write.record {
                 Some(_) => current.is_none_or(|current| !current.is_same_write(&entry)),
                 None => current.is_some_and(|current| current.is_later_than(&entry)),
@@ -161,7 +161,7 @@ fn find_affected(verifier: &Verifier, sets: &Sets, write: &RecordWrite) -> Vec<E
             // Version 0.2 ends the values of all keys at the floor.
             entry.stamp <= after.floor.stamp || is_refused()
         } else {
-            !after.floor.covers(key, entry.stamp) && is_refused()
+            !entry.is_covered_by(&after.floor) && is_refused()
         }
     };
     sets.values.store().with_prefix(b"").filter(is_affected).cloned().collect()
