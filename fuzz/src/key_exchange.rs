@@ -31,7 +31,9 @@ pub fn key_exchange(bytes: &[u8]) {
 
 /// One input of each kind.
 pub(crate) fn seeds() -> Vec<(String, Vec<u8>)> {
-    let rotation = Rotation { key_hash: [1; 32], date: 2, retired: vec![4, 3], revoked: vec![5, 6] }.encode();
+    let rotation =
+        Rotation { key_hash: [1; 32], date: 2, retired: vec![4, 3], revoked: vec![5, 6], excluded: vec![7] }
+            .encode();
     let proof = Signed { rotation: &rotation, signature: &[7; 64], signer: b"record" }.encode();
     let mut file =
         Stored { source: Some(Source { fingerprint: 8, invitation: 9 }), proofs: vec![&proof] }.encode();

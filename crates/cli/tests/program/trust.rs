@@ -2,8 +2,11 @@
 
 mod audit;
 mod bad_input;
+mod discovery;
 mod guards;
 mod invitations;
+mod key_exchange;
+mod passing_states;
 mod recovery;
 mod revocation;
 mod roles;

@@ -94,7 +94,7 @@ impl Cluster {
 
 /// Rotates as the agent does. The first node is the admin.
 async fn rotate(nodes: &[&Serf], number: u8) {
-    let (proof, records) = nodes[0].keys().sign_rotation(&key(number)).await.unwrap();
+    let (proof, records) = nodes[0].keys().sign_rotation(&key(number), &[]).await.unwrap();
     for node in nodes {
         node.keys().prepare_rotation(&records, Some(&proof)).await.unwrap();
     }
@@ -218,7 +218,7 @@ async fn lagging_member_is_not_prepared_without_the_revocation() {
     let cluster = Cluster::new();
     let (ops, lagging) = (cluster.found(cluster.config(1, 0)).await, start(cluster.config(3, 0)).await);
     cluster.revoke(&ops, 4).await;
-    let (proof, records) = ops.keys().sign_rotation(&key(1)).await.unwrap();
+    let (proof, records) = ops.keys().sign_rotation(&key(1), &[]).await.unwrap();
 
     let error = lagging.keys().prepare_rotation(&[], Some(&proof)).await.unwrap_err();
     assert!(error.to_string().ends_with("is missing"), "{error}");

@@ -13,6 +13,10 @@ mod events;
 mod examples;
 mod faulty;
 mod identity;
+#[cfg(all(feature = "config", feature = "trust"))]
+mod invitation_file;
+#[cfg(feature = "trust")]
+mod key_exchange;
 mod keys;
 mod member_updates;
 mod membership;

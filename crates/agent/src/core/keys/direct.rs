@@ -62,12 +62,17 @@ impl<'a> Sessions<'a> {
 }
 
 /// Returns when all these members have stored what precedes the key.
-pub(super) async fn prepare(serf: &Serf, members: &[Name], key: &Key) -> Result<(), Faults> {
+pub(super) async fn prepare(
+    serf: &Serf,
+    members: &[Name],
+    key: &Key,
+    excluded: &[u64],
+) -> Result<(), Faults> {
     if members.is_empty() {
         return Ok(());
     }
 
-    for preparation in Preparation::for_key(serf, key).await.map_err(Faults::of)? {
+    for preparation in Preparation::for_key(serf, key, excluded).await.map_err(Faults::of)? {
         let order = Order { session: None, action: Action::Prepare(preparation) };
         let orders = members.iter().map(|member| (member.clone(), &order)).collect();
         all_or_faults::<()>(call_all(serf, APPLY, orders, CHANGE_TIMEOUT).await)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serfdom::proto::serf::trust::covers_name;
-use serfdom::trust::Role;
+use serfdom::trust::{Invitation, Role};
 use serfdom::{Member, Name, Serf, Status};
 use serfdom_client::remote::keys::Options;
 
@@ -22,10 +22,8 @@ const ABSENT_REMEDY: &str = "start it, remove it with `serf force-leave`, or add
 /// Where `-exclude` is no way out. `serf revoke` has no such flag.
 const REMOVAL_REMEDY: &str = "start it, or remove it with `serf force-leave`";
 const INVITED_REMEDY: &str = "if it is down, run the command again when `serf members` lists it as failed";
-const STILL_INVITED: &str = "has a valid invitation, with which it would fetch the new key; shut it out with `serf revoke`, or \
-    leave out its -exclude if it is only down";
-const FETCHES_AFTER_AUDIT: &str = "an excluded member has a valid invitation, so it can fetch the new key from \
-    any member without 'trust_audit'; end the audit mode, and run `serf revoke`";
+const STILL_INVITED: &str = "an excluded member has a valid invitation. No machine with that invitation may fetch a key \
+    from now on, but a member that joins later may not know that; only `serf revoke` shuts it out completely";
 const NO_KEYRING_FILE: &str =
     "no keyring_file, so a restart would lose the key; set keyring_file and keyring_create, and restart it";
 const UNKNOWN_KEYRING_FILE: &str = "does not report whether it has a keyring_file, like HashiCorp's Serf; \
@@ -46,6 +44,8 @@ pub(super) struct Plan<'a> {
     pub(super) names: BTreeSet<Name>,
     /// The recipients that can hand the key to others, so that they need a preparation.
     pub(super) key_servers: Vec<Name>,
+    /// The valid invitations of the members that `-exclude` names.
+    pub(super) excluded_invitations: Vec<u64>,
     /// The members that have left, are not excluded, and have no invitation.
     left: Vec<String>,
     /// The patterns of names of the valid invitations. Empty unless this node enforces roles.
@@ -71,6 +71,7 @@ impl<'a> Plan<'a> {
             recipients: Vec::new(),
             names: BTreeSet::new(),
             key_servers: Vec::new(),
+            excluded_invitations: Vec::new(),
             left: Vec::new(),
             invited: invitations.map(|invitation| invitation.names.clone()).collect(),
             absent: BTreeSet::new(),
@@ -87,7 +88,9 @@ impl<'a> Plan<'a> {
             && plan.recipients.iter().all(Member::accepts_calls);
 
         plan.check_agents(&mut faults).await;
-        plan.check_excluded(&mut faults);
+        if let Some(trust) = &trust {
+            plan.exclude_invitations(&trust.invitations);
+        }
         faults.into_result()?;
 
         // In the audit mode any member may rotate, but only an admin can sign for the key.
@@ -111,9 +114,8 @@ impl<'a> Plan<'a> {
 
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = self.absence_warnings();
-        if self.invited.is_empty() && self.options.excluded.iter().any(|name| self.is_verified(&name.into()))
-        {
-            warnings.push(FETCHES_AFTER_AUDIT.to_owned());
+        if !self.excluded_invitations.is_empty() {
+            warnings.push(STILL_INVITED.to_owned());
         }
         if self.left.is_empty() {
             return warnings;
@@ -201,12 +203,15 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// `-exclude` must not report success for a machine that comes straight back. `serf revoke` checks that itself.
-    fn check_excluded(&self, faults: &mut Faults) {
-        for name in self.options.excluded.iter().filter(|_| !self.options.is_direct).map(Name::from) {
-            let is_alive = self.serf.member(&name).is_some_and(|member| member.status == Status::Alive);
-            if self.is_invited(&name) && (!is_alive || self.is_verified(&name)) {
-                faults.add(&name, STILL_INVITED);
+    /// Otherwise an excluded machine would fetch the new key. `serf revoke` excludes only unverified members.
+    fn exclude_invitations(&mut self, invitations: &[Invitation]) {
+        let options = self.options;
+        for name in options.excluded.iter().filter(|_| !options.is_direct) {
+            if let Some(Ok(member)) = self.serf.trust().member(Name::from(name)) {
+                self.excluded_invitations.push(member.invitation);
+            } else {
+                let covering = invitations.iter().filter(|it| covers_name(&it.names, name.as_bytes()));
+                self.excluded_invitations.extend(covering.map(|invitation| invitation.id));
             }
         }
     }
@@ -295,9 +300,10 @@ impl<'a> Plan<'a> {
             let remedy = "set gossip_verify_incoming and gossip_verify_outgoing to true";
             faults.add(member, format_args!("allows unencrypted gossip, which needs no key; {remedy}"));
         }
-        // With roles, calls reach only verified members. So any admin can finish without knowing the earlier names.
+        // With roles, any admin can finish without the earlier names, unless one of them would receive the key.
+        let is_recipient = |name: &String| !self.options.is_direct && self.names.contains(&Name::from(name));
         if let Some(exclusion) = readiness.incomplete()
-            && self.invited.is_empty()
+            && (self.invited.is_empty() || exclusion.excluded.iter().any(is_recipient))
             && !exclusion.excluded.is_subset(excluded)
         {
             faults.add(member, format_args!("an exclusion is incomplete; add {}", exclusion.flags()));

@@ -23,8 +23,8 @@ pub(super) struct Preparation {
 
 impl Preparation {
     /// The calls that precede this key, in their order.
-    pub(super) async fn for_key(serf: &Serf, key: &Key) -> io::Result<Vec<Self>> {
-        let (proof, records) = serf.keys().sign_rotation(key).await?;
+    pub(super) async fn for_key(serf: &Serf, key: &Key, excluded: &[u64]) -> io::Result<Vec<Self>> {
+        let (proof, records) = serf.keys().sign_rotation(key, excluded).await?;
 
         let mut calls = Vec::new();
         for records in records.chunks(RECORDS_PER_CALL) {

@@ -145,7 +145,7 @@ impl Rotation {
         self.begin(Step::Check);
         let key = generate_key()?;
         let plan = Plan::check(&self.serf, &self.options).await?;
-        prepare(&self.serf, &plan.key_servers, &key).await?;
+        prepare(&self.serf, &plan.key_servers, &key, &plan.excluded_invitations).await?;
         self.announce(&plan);
 
         if plan.is_direct() {

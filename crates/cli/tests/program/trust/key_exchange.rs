@@ -106,7 +106,7 @@ fn members_that_were_down_during_a_revocation_leave_their_island() {
 
     let output = run(&ops, "revoke web-1");
     let text = printed(&output);
-    assert!(output.status.success() && text.contains("after 0.2.0: web-2, web-3\n"), "{text}");
+    assert!(output.status.success() && text.contains("after 0.2.0: web-2, web-3.\n"), "{text}");
     succeed(&ops, "keys -rotate");
     succeed(&ops, "kv put -copies=2 greeting hello");
     ops.kill();
@@ -131,14 +131,18 @@ fn members_that_were_down_during_a_revocation_leave_their_island() {
 }
 
 #[test]
-fn exclusion_of_a_valid_invitation_points_to_revoke() {
+fn excluded_invitation_fetches_no_key_after_further_rotations() {
     let ops = new_cluster(json!({}));
-    let _web = web_member(&ops, "web-1", json!({}));
+    let web = web_member(&ops, "web-1", json!({}));
     let keys = keyring(&ops);
 
-    assert_fails(&ops, "keys -rotate -exclude=web-1", "shut it out with `serf revoke`");
+    let output = run(&ops, "keys -rotate -exclude=web-1");
+    let text = printed(&output);
+    assert!(output.status.success() && text.contains("only `serf revoke` shuts it out"), "{text}");
+    succeed(&ops, "keys -rotate");
 
-    assert_eq!(keyring(&ops), keys);
+    assert_fails(&web, &format!("join {}", ops.gossip), "has shut the invitation out");
+    assert_eq!(keyring(&web), keys);
 }
 
 #[test]

@@ -163,12 +163,13 @@ impl KeyManager<'_> {
         self.exchange().is_ok_and(|exchange| exchange.predates_revocation(&self.local()[0], invitation))
     }
 
-    /// Signs that `key` replaces all earlier keys. Returns that proof, and the records that precede the key.
+    /// Signs that `key` replaces all earlier keys, and that the `excluded` invitations may fetch no key any more.
+    /// Returns that proof, and the records that precede the key.
     ///
     /// # Errors
     /// The node has no credential or no key, or has shut down.
-    pub async fn sign_rotation(&self, key: &Key) -> io::Result<(Vec<u8>, Vec<Record>)> {
-        self.exchange()?.sign_rotation(key).await
+    pub async fn sign_rotation(&self, key: &Key, excluded: &[u64]) -> io::Result<(Vec<u8>, Vec<Record>)> {
+        self.exchange()?.sign_rotation(key, excluded).await
     }
 
     /// Stores the result of [`Self::sign_rotation`]. The records may come in several calls, with the proof in the last.

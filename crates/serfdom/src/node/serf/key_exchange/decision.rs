@@ -107,7 +107,13 @@ mod tests {
     const THIEF: u64 = 9;
 
     fn rotation(date: u64, retired: &[u64], revoked: &[u64]) -> Rotation {
-        Rotation { key_hash: [0; 32], date, retired: retired.into(), revoked: revoked.into() }
+        Rotation {
+            key_hash: [0; 32],
+            date,
+            retired: retired.into(),
+            revoked: revoked.into(),
+            excluded: Vec::new(),
+        }
     }
 
     fn own(standing: Standing, rotation: Option<&Rotation>) -> Own<'_> {

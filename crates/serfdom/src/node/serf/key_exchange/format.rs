@@ -49,6 +49,8 @@ pub(super) enum Refusal {
     NotCaughtUp = 3,
     #[error("the member that was asked has 'trust_audit', or is revoked")]
     NotServing = 4,
+    #[error("`serf keys -rotate -exclude` has shut the invitation out; create a new one with `serf invite`")]
+    Excluded = 5,
 }
 
 /// What a server sends.
@@ -77,7 +79,13 @@ impl<'a> Reply<'a> {
                 Some(Self::Offer { key, proof, records: records.to_vec() })
             }
             [REFUSAL, &[code]] => {
-                let all = [Refusal::Revoked, Refusal::OtherLabel, Refusal::NotCaughtUp, Refusal::NotServing];
+                let all = [
+                    Refusal::Revoked,
+                    Refusal::OtherLabel,
+                    Refusal::NotCaughtUp,
+                    Refusal::NotServing,
+                    Refusal::Excluded,
+                ];
                 all.into_iter().find(|refusal| *refusal as u8 == code).map(Self::Refusal)
             }
             _ => None,
@@ -96,22 +104,35 @@ pub(super) struct Rotation {
     pub(super) retired: Vec<u64>,
     /// The invitations that were revoked before it, sorted.
     pub(super) revoked: Vec<u64>,
+    /// The valid invitations that may not fetch the key. An empty list takes no field.
+    pub(super) excluded: Vec<u64>,
 }
 
 impl Rotation {
     pub(super) fn encode(&self) -> Vec<u8> {
-        join(&[
+        let mut bytes = join(&[
             ROTATION,
             &self.key_hash,
             &self.date.to_be_bytes(),
             &pack(&self.retired),
             &pack(&self.revoked),
-        ])
+        ]);
+        if !self.excluded.is_empty() {
+            bytes.extend(join(&[&pack(&self.excluded)]));
+        }
+        bytes
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let [ROTATION, key_hash, date, retired, revoked] = split(bytes)?[..] else { return None };
+        let fields = split(bytes)?;
+        let [ROTATION, key_hash, date, retired, revoked, ref rest @ ..] = fields[..] else { return None };
+        let excluded = match rest {
+            [] => Vec::new(),
+            [ids] if !ids.is_empty() => unpack(ids)?,
+            _ => return None,
+        };
         Some(Self {
+            excluded,
             key_hash: key_hash.try_into().ok()?,
             date: u64::from_be_bytes(date.try_into().ok()?),
             retired: unpack(retired)?,

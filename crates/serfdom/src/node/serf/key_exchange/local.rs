@@ -117,6 +117,10 @@ impl Local {
         self.published.lock().of(key)
     }
 
+    pub(super) fn excluded(&self, primary: &Key) -> Vec<u64> {
+        self.published.lock().excluded(primary)
+    }
+
     /// A failure is only logged, because a node without a proof asks a peer for it after its next start.
     pub(super) async fn store_proofs(&self, proofs: &Proofs) {
         *self.published.lock() = proofs.clone();

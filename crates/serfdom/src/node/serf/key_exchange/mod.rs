@@ -114,14 +114,25 @@ impl KeyExchange {
     }
 
     /// Returns the proof for a new key, and the records that each member must store before it.
-    pub(super) async fn sign_rotation(&self, key: &Key) -> io::Result<(Vec<u8>, Vec<Record>)> {
+    pub(super) async fn sign_rotation(
+        &self,
+        key: &Key,
+        excluded: &[u64],
+    ) -> io::Result<(Vec<u8>, Vec<Record>)> {
         let local = &self.local;
-        let mut current: Vec<_> = local.keys().await?.iter().map(key_fingerprint).collect();
+        let keys = local.keys().await?;
+        let mut current: Vec<_> = keys.iter().map(key_fingerprint).collect();
         current.extend(local.used_keys.lock().iter());
         let records = local.read(Records::of).await?;
 
+        let mut excluded = [excluded, &local.excluded(&keys[0])[..]].concat();
+        excluded.retain(|id| !records.revoked.contains(id));
+        excluded.sort_unstable();
+        excluded.dedup();
+
         let now = local.endpoint.clock().now().as_nanos();
-        let proof = local.proofs.lock().await.sign(&local.credential, key, &current, records.revoked, now);
+        let proof =
+            local.proofs.lock().await.sign(&local.credential, key, &current, records.revoked, excluded, now);
         Ok((proof, records.preceding))
     }
 

@@ -86,6 +86,12 @@ impl Proofs {
         server.map(|source| source.invitation).into_iter().chain(signer).collect()
     }
 
+    /// The invitations that the rotation of this key, or an unfinished one after it, has shut out.
+    pub(super) fn excluded(&self, primary: &Key) -> Vec<u64> {
+        let first = self.proofs.iter().position(|proof| proof.is_for(primary)).unwrap_or(0);
+        self.proofs[first..].iter().flat_map(|proof| &proof.rotation.excluded).copied().collect()
+    }
+
     pub(super) fn add(&mut self, proof: Arc<RotationProof>, primary: &Key) {
         self.proofs.retain(|known| known.rotation.key_hash != proof.rotation.key_hash);
         if self.proofs.len() == PROOFS_MAX {
@@ -101,6 +107,7 @@ impl Proofs {
         key: &Key,
         current: &[u64],
         revoked: Vec<u64>,
+        excluded: Vec<u64>,
         now: u64,
     ) -> Vec<u8> {
         let known = || self.proofs.iter().rev().map(|proof| &proof.rotation);
@@ -113,7 +120,7 @@ impl Proofs {
             }
         }
 
-        let rotation = &Rotation { key_hash: hash(key), date, retired, revoked }.encode();
+        let rotation = &Rotation { key_hash: hash(key), date, retired, revoked, excluded }.encode();
         Signed {
             rotation,
             signature: &credential.sign_bytes(rotation),

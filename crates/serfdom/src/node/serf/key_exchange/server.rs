@@ -91,7 +91,7 @@ impl Server {
         // A client chooses this address, so its callback must not crowd out the work of the node.
         if let Some(address) = request.callback
             && self.jobs.capacity() == self.jobs.max_capacity()
-            && !matches!(offer, Err(Refusal::Revoked | Refusal::OtherLabel))
+            && !matches!(offer, Err(Refusal::Revoked | Refusal::Excluded | Refusal::OtherLabel))
         {
             let _ = self.jobs.try_send(Job::Callback(address.into()));
         }
@@ -109,7 +109,7 @@ impl Server {
             Err(refusal) => {
                 drop(slot);
                 // Members that start together ask each other too early, which is no fault.
-                if matches!(refusal, Refusal::Revoked | Refusal::OtherLabel) {
+                if matches!(refusal, Refusal::Revoked | Refusal::Excluded | Refusal::OtherLabel) {
                     self.local.warn(
                         &self.warnings,
                         format_args!("refused the gossip key: {refusal} invitation={id:016x} from={from}"),
@@ -126,6 +126,9 @@ impl Server {
         // The key is read before the records, so they include each revocation that preceded it.
         let key = self.local.keys().await?.remove(0);
         let proof = self.local.proof_of(&key);
+        if self.local.excluded(&key).contains(&client.id) {
+            return Ok(Err(Refusal::Excluded));
+        }
 
         let own = self.local.credential.invitation().clone();
         let rotation = proof.as_ref().map(|proof| proof.rotation.clone());

@@ -82,7 +82,7 @@ async fn handshakes_take_turns_and_a_long_request_is_refused() {
 fn only_an_unchanged_proof_of_an_admin_is_valid() {
     let [admin, web, foreign] = credentials();
     let key = Key::new(&[1; 32]).unwrap();
-    let sign = |signer| Proofs::default().sign(signer, &key, &[7], vec![8], 9);
+    let sign = |signer| Proofs::default().sign(signer, &key, &[7], vec![8], vec![6], 9);
 
     let proof = RotationProof::verify(&web, &sign(&admin)).unwrap();
     assert!(proof.is_for(&key) && !proof.is_for(&Key::new(&[2; 32]).unwrap()));
@@ -102,7 +102,7 @@ fn proof_of_the_primary_key_outlasts_unfinished_rotations() {
     let keys = [1, 2, 3, 4, 5, 6].map(|byte| Key::new(&[byte; 32]).unwrap());
     let mut proofs = Proofs::default();
     for key in &keys {
-        let proof = proofs.sign(&admin, key, &[], Vec::new(), 0);
+        let proof = proofs.sign(&admin, key, &[], Vec::new(), Vec::new(), 0);
         proofs.add(RotationProof::verify(&admin, &proof).unwrap(), &keys[0]);
     }
 
