@@ -10,7 +10,9 @@ use serfdom_proto::swim::State;
 use serfdom_sim::{NodeIndex, Sim};
 
 use crate::state::waits::{force_leave, report_silent_seeds};
-use crate::state::{SECOND, await_agreement, decide, node, put, status, value, with_disk, write};
+use crate::state::{
+    SECOND, await_agreement, begin_write, decide, node, put, state_result, status, value, with_disk, write,
+};
 
 /// The `reconnect_timeout`.
 const DAY: Duration = Duration::from_secs(300);
@@ -378,4 +380,15 @@ fn member_that_was_suspect_during_a_join_is_listed_soon_after_its_refutation() {
     assert_eq!((is_suspect(sim), sim.status(new, 1)), (false, Status::None));
 
     assert!(sim.until(10 * SECOND, SECOND, |sim| sim.status(new, 1) == Status::Alive));
+}
+
+#[test]
+fn flush_counts_a_member_that_has_failed_and_returned() {
+    let sim = &mut cluster_of(3, config);
+    sim.kill(2);
+    let id = begin_write(sim, 0, Write::flush().with_copies(3).with_timeout(60 * SECOND));
+    assert!(sim.until(15 * SECOND, SECOND, |sim| sim.status(0, 2) == Status::Failed));
+
+    sim.start(2).unwrap();
+    assert_eq!(state_result(sim, id), Ok(()));
 }

@@ -120,6 +120,13 @@ impl Comparison {
         self.questions.remove(name);
     }
 
+    /// Forgets a peer that is gone, unless it has agreed. If it returns, it can be included again.
+    pub(super) fn remove(&mut self, name: &Name) {
+        if self.questions.remove(name).is_some() {
+            self.open.remove(name);
+        }
+    }
+
     pub(super) fn due(&self) -> Option<Instant> {
         self.questions.first().map(|(due, _)| due)
     }

@@ -335,7 +335,8 @@ impl Values {
     pub(super) fn remove_member(&mut self, cx: &mut Context, table: &Table, name: &Name) {
         self.clocks.remove_member(name);
         self.kinship.remove_member(cx, name, table.status(name.as_bytes()) == Status::Failed);
-        for comparison in self.handover.comparisons().chain(self.rounds.comparison()) {
+        self.handover.comparisons().for_each(|comparison| comparison.remove(name));
+        if let Some(comparison) = self.rounds.comparison() {
             comparison.give_up(name.as_bytes());
         }
     }
