@@ -21,7 +21,7 @@ const NAMED_MAX: usize = 8;
 pub(super) fn examine<'a>(serf: &Serf, members: &'a [Member]) -> (Vec<Fault>, Vec<(&'a Name, Fault)>) {
     let Some(status) = serf.trust().status() else { return Default::default() };
 
-    let recent = status.refusals.iter().cloned().filter(|(_, age)| *age <= REFUSAL_AGE_MAX);
+    let recent = status.refusals.iter().filter(|(_, age)| *age <= REFUSAL_AGE_MAX).cloned();
     let mut own: Vec<Fault> =
         recent.map(|(text, age)| Fault::RefusedMessage { text, ago: age.as_secs() }).collect();
     if status.is_audit && status.invalid_values > 0 {

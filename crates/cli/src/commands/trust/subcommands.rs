@@ -40,7 +40,6 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
             ),
             ("serf trust role web -add -service=api", "Allow one more service."),
         ],
-        ..Subcommand::PLAIN
     },
     Subcommand {
         name: "list",
@@ -72,7 +71,6 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         output: SIGNED_VALUES,
         failure: "The member could not be reached, or the agent lacks the role admin.",
         examples: &[("serf trust adopt web-2 -dry-run", "List the keys that web-2 has retained.")],
-        ..Subcommand::PLAIN
     },
     Subcommand {
         name: "export",

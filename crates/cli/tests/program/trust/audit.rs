@@ -47,7 +47,7 @@ fn audit_mode_accepts_and_reports_until_the_cluster_enforces_roles() {
     assert_eq!(handled(&ops, 1), ["user deploy"]);
 
     wait_printed(&ops, "doctor", "event would be refused: it is not signed");
-    wait_printed(&ops, "doctor", "it would drop 2 value(s)");
+    wait_printed(&ops, "doctor", "2 value(s) that no role allows");
     assert_findings(
         &ops,
         &["refused ops", "unsigned-values ops", "unverified web-1"],
