@@ -406,6 +406,7 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::TRUST_ACCESS, json!(null)), NONE),
         (call(name::TRUST_UNSIGNED, json!(null)), NONE),
         (call(name::TRUST_ADD, json!("")), NONE),
+        (call(name::TRUST_ADMIN, json!("export")), NONE),
         (watch("deploy"), &["query"]),
         (watch("reboot"), NONE),
         (call(name::QUERIES_PROGRESS, to_member(json!(0))), &["query"]),
@@ -448,10 +449,11 @@ fn commands_and_calls_admit_only_their_rights() {
         }
     }
 
-    // These calls have no right: a reader belongs to its connection, and only members ask for the digest.
+    // These calls have no right: a reader belongs to its connection, and only members make the others.
     let foreign = [
         (call(name::VALUES_NEXT, json!({"reader": 1})), "the list or watch has ended"),
         (call(name::TRUST_DIGEST, json!(null)), UNKNOWN_CALL),
+        (call(name::TRUST_RETAINED, json!("")), UNKNOWN_CALL),
     ];
     let mut client = connect(&agent, &tokens[0].secret);
     for (seq, (request, reason)) in (10..).zip(&foreign) {

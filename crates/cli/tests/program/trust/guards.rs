@@ -60,7 +60,7 @@ fn add_keeps_the_rights_of_a_role_and_repeats_none() {
 
     assert_refused(&ops, "trust role wbe -add -service=api", "There is no role 'wbe'");
     assert_refused(&ops, "trust role admin -add -service=api", "cannot be changed");
-    assert_refused(&ops, "trust list -add", "-add belongs to `serf trust role`");
+    assert_refused(&ops, "trust list -add", "-add is only for role");
 }
 
 #[test]
