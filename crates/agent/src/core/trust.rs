@@ -28,7 +28,7 @@ const SEEDS_MAX: usize = 5;
 
 impl Core {
     /// `None` if the agent has no identity. The result has the members and the records of a node that has caught up.
-    pub(crate) async fn trust_status(&self) -> Option<document::Status> {
+    pub(crate) async fn trust_status(&self) -> Option<document::Overview> {
         self.serf.wait_for_readiness(Readiness::HasState).await;
         let trust = self.serf.trust();
         // These are read first, so that a change in between makes the next one fail.
@@ -69,15 +69,8 @@ impl Core {
             invitation.map_or(&mut unverified, |it| verified.entry(it.id).or_default()).push(member);
         }
 
-        let key_fingerprints = key_fingerprints(&self.serf);
-        let intents = Vec::from_iter(status.intents.iter().map(|intent| document::Intent {
-            id: shown_id(intent.invitation),
-            names: intent.names.clone(),
-            exposed_keys: intent.exposed_keys.clone(),
-            stamp: intent.stamp,
-            is_finished: is_finished(intent, &status, &key_fingerprints),
-        }));
-        let auditing = auditing(&self.serf, &status).map(|name| lossy(name.as_bytes())).collect();
+        let mut overview = self.overview_of(&status);
+        overview.role_stamps = role_stamps;
 
         let invitations = status.invitations.into_iter().map(|invitation| document::Invitation {
             id: shown_id(invitation.id),
@@ -85,7 +78,7 @@ impl Core {
             names: invitation.names,
             role: invitation.role,
         });
-        Some(document::Status {
+        overview.status = document::Status {
             cluster: shown_id(status.cluster),
             audit: status.is_audit,
             invitation: shown_id(status.own.id),
@@ -97,15 +90,29 @@ impl Core {
             excluded: self.rotations.incomplete_exclusion().await,
             next_role_stamp,
             next_floor,
-            takes_requests: true,
-            is_cut_off: self.serf.stats().gauges.cut_off,
-            node: lossy(self.name().as_bytes()),
-            possibly_stale: self.serf.values().status().is_possibly_stale,
-            role_stamps,
-            intents,
-            key_fingerprints,
-            auditing,
-        })
+        };
+        Some(overview)
+    }
+
+    fn overview_of(&self, status: &serfdom::trust::Status) -> document::Overview {
+        let mut overview = document::Overview::default();
+        overview.takes_requests = true;
+        overview.node = lossy(self.name().as_bytes());
+        overview.is_cut_off = self.serf.stats().gauges.cut_off;
+        overview.possibly_stale = self.serf.values().status().is_possibly_stale;
+        overview.key_fingerprints = key_fingerprints(&self.serf);
+        overview.auditing = auditing(&self.serf, status).map(|name| lossy(name.as_bytes())).collect();
+
+        for intent in &status.intents {
+            let mut shown = document::Intent::default();
+            shown.id = shown_id(intent.invitation);
+            shown.names = intent.names.clone();
+            shown.exposed_keys = intent.exposed_keys.clone();
+            shown.stamp = intent.stamp;
+            shown.is_finished = is_finished(intent, status, &overview.key_fingerprints);
+            overview.intents.push(shown);
+        }
+        overview
     }
 
     /// What an invitation needs beside its identity. This node is the first seed.

@@ -81,8 +81,8 @@ fn warn_of_invitation(serf: &Serf, error: &serfdom::Error) {
     if error.to_string().contains("could decrypt") && serf.trust().status().is_some() {
         log::warn!(
             target: "agent",
-            "the invitation is revoked, is for another cluster, or has a key that the cluster has replaced: compare \
-             `serf trust list` and `serf keys -list` on a member"
+            "no member has handed over the gossip key, so the invitation may be revoked or for another cluster: check \
+             `serf trust list` on a member"
         );
     }
 }

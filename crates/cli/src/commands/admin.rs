@@ -11,7 +11,7 @@ use serfdom::proto::serf::trust::Record;
 use serfdom::trust::{AdminKey, Credential, read_admin_key};
 use serfdom_agent::command_line::to_string_pretty;
 use serfdom_client::os_error;
-use serfdom_client::remote::trust::{Access, Added, Member as Listed, Publication, Request, Status};
+use serfdom_client::remote::trust::{Access, Added, Member as Listed, Overview, Publication, Request};
 use serfdom_client::remote::wire::{UNKNOWN_CALL, name};
 use serfdom_client::remote::{self, CallError, values};
 
@@ -45,7 +45,7 @@ const QUICK: Duration = Duration::from_secs(2);
 pub(super) struct Admin {
     pub(super) agent: Client,
     pub(super) key: AdminKey,
-    pub(super) status: Status,
+    pub(super) status: Overview,
 }
 
 impl Admin {
@@ -67,15 +67,15 @@ impl Admin {
 
     /// Passes a record to the agent, and waits until it has spread.
     pub(super) async fn add(&self, record: &Record) -> Result<Added> {
-        self.publish(record, Publication::default()).await
+        self.publish(record, None, false).await
     }
 
-    /// Like [`Admin::add`], with conditions. An agent of version 0.2 checks none.
-    pub(super) async fn publish(&self, record: &Record, conditions: Publication) -> Result<Added> {
+    /// Like [`Admin::add`], with the conditions of a [`Publication`]. An agent of version 0.2 checks none.
+    pub(super) async fn publish(&self, record: &Record, base: Option<u64>, is_forced: bool) -> Result<Added> {
         let record = Base64::encode_string(&record.to_bytes());
         let mut added = std::pin::pin!(async {
             if self.status.takes_requests {
-                request(&self.agent, Request::Publish(Publication { record, ..conditions })).await
+                request(&self.agent, Request::Publish(Publication::new(record, base, is_forced))).await
             } else {
                 call(&self.agent, name::TRUST_ADD, &record).await
             }
@@ -111,7 +111,7 @@ pub(super) async fn request<T: DeserializeOwned>(agent: &Client, request: Reques
 
 /// Waits until the live members have the agent's records. Returns the escaped names of those that have not confirmed it.
 pub(super) async fn await_live_members(agent: &Client) -> Result<Vec<String>> {
-    let live = |status: Status| {
+    let live = |status: Overview| {
         Vec::from_iter(
             status
                 .members()
@@ -169,8 +169,8 @@ pub(super) async fn call<T: DeserializeOwned>(
     })
 }
 
-pub(super) async fn required_status(agent: &Client) -> Result<Status> {
-    let status: Option<Status> = call(agent, name::TRUST_STATUS, &()).await?;
+pub(super) async fn required_status(agent: &Client) -> Result<Overview> {
+    let status: Option<Overview> = call(agent, name::TRUST_STATUS, &()).await?;
     status.ok_or_else(|| {
         "The agent has no identity. Run `serf trust init NAME > FILE`, and restart the agent with that file.".into()
     })

@@ -5,7 +5,7 @@ use serfdom::proto::serf::trust::covers_name;
 use serfdom::trust::{Role, TrustError};
 use serfdom_agent::command_line::CollectTree;
 use serfdom_client::remote::keys::{Options, Progress};
-use serfdom_client::remote::trust::{Added, Intent, Invitation, Member as Listed, Request, Status};
+use serfdom_client::remote::trust::{Added, Intent, Invitation, Member as Listed, Overview, Request};
 
 use super::admin::{
     ADMIN_KEY, Admin, NAMED_MAX, await_live_members, print_signed, request, require_confirmation,
@@ -106,8 +106,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
 /// Lets every member see that the revocation has begun, and which gossip keys it must replace.
 async fn publish_intent(flags: &Flags, admin: &Admin, invitation: &Invitation, id: u64) -> Result {
-    let Status { takes_requests: true, intents, key_fingerprints, next_role_stamp, .. } = &admin.status
-    else {
+    let Overview { takes_requests: true, intents, key_fingerprints, .. } = &admin.status else {
         return Ok(());
     };
     let earlier = intents.iter().find(|intent| intent.id == invitation.id).cloned().unwrap_or_default();
@@ -116,7 +115,7 @@ async fn publish_intent(flags: &Flags, admin: &Admin, invitation: &Invitation, i
     keys.extend(earlier.exposed_keys.iter().filter(|key| !key_fingerprints.contains(key)));
     keys.truncate(EXPOSED_KEYS_MAX);
 
-    let stamp = earlier.stamp.saturating_add(1).max(*next_role_stamp);
+    let stamp = earlier.stamp.saturating_add(1).max(admin.status.next_role_stamp);
     let record = admin.key.begin_revocation(id, &invitation.names, keys, stamp);
     request(&admin.agent, Request::Import(vec![Base64::encode_string(&record.to_bytes())])).await
 }
@@ -152,7 +151,7 @@ async fn confirm(agent: &Client, id: &str) -> Result {
 }
 
 /// The invitation to revoke, which may be revoked already. `None` for a member without one: only the key is left to replace.
-fn find(flags: &Flags, status: &Status, target: &str) -> Result<Option<Invitation>> {
+fn find(flags: &Flags, status: &Overview, target: &str) -> Result<Option<Invitation>> {
     let with_id = |id: &str, names: &str| {
         let valid = status.invitations.iter().find(|it| it.id == id).cloned();
         Some(valid.unwrap_or_else(|| Invitation {
@@ -219,7 +218,7 @@ fn find(flags: &Flags, status: &Status, target: &str) -> Result<Option<Invitatio
 }
 
 /// Refuses a name whose member runs with another invitation, because it would stay in and receive the new key.
-fn check_holder(status: &Status, invitation: &Invitation, target: &str) -> Result {
+fn check_holder(status: &Overview, invitation: &Invitation, target: &str) -> Result {
     let is_used =
         |it: &&Invitation| it.id != invitation.id && it.members.iter().any(|member| member.name == target);
     let Some(group) = status.invitations.iter().find(is_used) else { return Ok(()) };
@@ -231,7 +230,7 @@ fn check_holder(status: &Status, invitation: &Invitation, target: &str) -> Resul
     .into())
 }
 
-fn check(flags: &Flags, status: &Status, invitation: Option<&Invitation>, target: &str) -> Result {
+fn check(flags: &Flags, status: &Overview, invitation: Option<&Invitation>, target: &str) -> Result {
     match status.invitations.iter().find(|it| it.id == status.invitation) {
         Some(own) if own.role == Role::ADMIN => {}
         Some(own) => return Err(format!("Error: {}", TrustError::NeedsAdmin(own.role.clone())).into()),
@@ -262,7 +261,7 @@ fn check(flags: &Flags, status: &Status, invitation: Option<&Invitation>, target
 
 /// The members that a new key would not reach, except for the target and for those of an incomplete run.
 fn shut_out<'a>(
-    status: &'a Status,
+    status: &'a Overview,
     invitation: Option<&Invitation>,
     target: &str,
 ) -> impl Iterator<Item = &'a Listed> {
@@ -283,7 +282,7 @@ async fn replace_key(
     invitation: Option<&Invitation>,
     target: &str,
     out: &mut Output,
-) -> Result<Status, String> {
+) -> Result<Overview, String> {
     let text = |failure| if let Failure::Message(text) = failure { text } else { String::new() };
     let status = required_status(&admin.agent).await.map_err(text)?;
     if status.is_cut_off {
@@ -325,7 +324,7 @@ fn can_still_read(reason: &str, target: &str) -> Failure {
 
 /// An agent of version 0.2 hands out no keys. These are the invitations that a machine may start with later:
 /// those of groups, and those without a live member.
-fn stale_invitations(status: &Status) -> Vec<String> {
+fn stale_invitations(status: &Overview) -> Vec<String> {
     let is_stale =
         |it: &&Invitation| it.names.ends_with('*') || !it.members.iter().any(|member| member.is_alive());
     status.invitations.iter().filter(is_stale).map(|invitation| invitation.names.clone()).collect()

@@ -7,7 +7,7 @@ mod role;
 mod subcommands;
 
 use base64ct::{Base64, Encoding};
-use serfdom_client::remote::trust::{Added, Member as Listed, Publication, Request};
+use serfdom_client::remote::trust::{Added, Member as Listed, Request};
 use serfdom_client::remote::values;
 use serfdom_client::remote::wire::name;
 
@@ -108,9 +108,7 @@ async fn collect(flags: &Flags, out: &mut Output) -> Result {
         admin.key.raise_floor(admin.status.next_floor)
     };
 
-    let added = admin
-        .publish(&record, Publication { is_forced: flags.is_on("force"), ..Publication::default() })
-        .await?;
+    let added = admin.publish(&record, None, flags.is_on("force")).await?;
     let values = counted(added.count as u64, "value");
     out.line_unless_json(format!("==> Collected the old deletions, and signed {values} anew."));
     finish(&added, out)

@@ -22,6 +22,17 @@ pub struct Status {
     pub excluded: BTreeSet<String>,
     pub next_role_stamp: u64,
     pub next_floor: u64,
+}
+
+/// The same result with the fields that later agents add.
+#[derive(Debug, Clone, Default, Deserialize, Serialize, derive_more::Deref, derive_more::DerefMut)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Overview {
+    #[serde(flatten)]
+    #[deref]
+    #[deref_mut]
+    pub status: Status,
     /// Whether the agent takes a [`Request`]. Version 0.2 does not, and lacks the fields below.
     pub takes_requests: bool,
     /// The name of the agent.
@@ -37,7 +48,7 @@ pub struct Status {
     pub auditing: Vec<String>,
 }
 
-impl Status {
+impl Overview {
     /// The members with a valid invitation.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.invitations.iter().flat_map(|invitation| &invitation.members)
@@ -47,6 +58,7 @@ impl Status {
 /// A revocation that an admin has begun.
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]
 #[serde(default)]
+#[non_exhaustive]
 pub struct Intent {
     pub id: String,
     pub names: String,
@@ -58,6 +70,7 @@ pub struct Intent {
 /// The body of [`TRUST_ADMIN`](super::wire::name::TRUST_ADMIN). Records are in base64.
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
 pub enum Request {
     /// Returns [`Added`].
     Publish(Publication),
@@ -76,12 +89,19 @@ pub enum Request {
 }
 
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]
+#[non_exhaustive]
 pub struct Publication {
     pub record: String,
     /// The stamp of the record that it replaces, or 0 if there is none. If that has changed, nothing is added.
     pub base: Option<u64>,
     /// Whether a collection goes on although a member may have other values.
     pub is_forced: bool,
+}
+
+impl Publication {
+    pub fn new(record: String, base: Option<u64>, is_forced: bool) -> Self {
+        Self { record, base, is_forced }
+    }
 }
 
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]

@@ -38,7 +38,7 @@ pub(super) async fn export(flags: &Flags, out: &mut Output) -> Result {
         );
     }
 
-    out.line(format!("{:#}", json!(Backup { format: FORMAT, cluster: status.cluster, records })));
+    out.line(format!("{:#}", json!(Backup { format: FORMAT, cluster: status.cluster.clone(), records })));
     Ok(())
 }
 
@@ -50,7 +50,7 @@ pub(super) async fn import(flags: &Flags, path: &str, out: &mut Output) -> Resul
     let backup = parse(&file.text).map_err(failure)?;
 
     let agent = connect(flags).await?;
-    let cluster = required_status(&agent).await?.cluster;
+    let cluster = required_status(&agent).await?.status.cluster;
     if backup.cluster != cluster {
         return Err(failure(format!(
             "they belong to the cluster {}, but the agent is in {cluster}",

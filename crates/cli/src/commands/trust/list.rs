@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use serfdom::trust::Role;
-use serfdom_client::remote::trust::{Member, Status};
+use serfdom_client::remote::trust::{Member, Overview, Status};
 
 use crate::commands::admin::required_status;
 use crate::commands::connect::connect_to_read;
@@ -18,7 +18,7 @@ pub(super) async fn run(flags: &Flags, out: &mut Output) -> Result {
     let mut status = required_status(&connect_to_read(flags).await?).await?;
     status.invitations.sort_by(|a, b| a.names.cmp(&b.names));
 
-    let Status { cluster, audit, roles, invitations, revoked, unverified, .. } = &status;
+    let Status { cluster, audit, roles, invitations, revoked, unverified, .. } = &*status;
     let document = json!({
         "cluster": cluster, "audit": audit, "roles": roles, "invitations": invitations, "revoked": revoked,
         "unverified": unverified, "auditing": status.auditing,
@@ -33,7 +33,7 @@ pub(super) async fn roles(flags: &Flags, out: &mut Output) -> Result {
     Ok(())
 }
 
-fn text(status: &Status) -> String {
+fn text(status: &Overview) -> String {
     let mode = if status.audit { "only counts refusals" } else { "enforces roles" };
     let revoked = counted(status.revoked.len() as u64, "revoked invitation");
     let mut parts = vec![format!("The cluster {} has {revoked}. This agent {mode}.", status.cluster)];
@@ -67,7 +67,7 @@ fn text(status: &Status) -> String {
     parts.join("\n\n")
 }
 
-fn roles_section(status: &Status) -> String {
+fn roles_section(status: &Overview) -> String {
     let roles = status.roles.iter().map(|(name, rights)| {
         let flags = rights
             .iter()

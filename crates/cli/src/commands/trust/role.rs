@@ -2,7 +2,7 @@
 
 use serfdom::proto::serf::trust::{covers_name, covers_prefix};
 use serfdom::trust::{Right, Role};
-use serfdom_client::remote::trust::{Added, Member as Listed, Publication, Status};
+use serfdom_client::remote::trust::{Added, Member as Listed, Overview};
 
 use super::{finish, list};
 use crate::commands::admin::{
@@ -61,8 +61,7 @@ async fn attempt(flags: &Flags, admin: &mut Admin, name: &str) -> Result<Option<
     };
 
     let base = status.role_stamps.get(name).copied().unwrap_or_default();
-    let mut added =
-        admin.publish(&record, Publication { base: Some(base), ..Publication::default() }).await?;
+    let mut added = admin.publish(&record, Some(base), false).await?;
 
     // Once the other admins have this version, none of them can publish one that ignores it.
     if let Some(lagging) = await_members(&admin.agent, &other_admins).await?.first() {
@@ -110,7 +109,7 @@ async fn meet_other_admins(flags: &Flags, admin: &mut Admin) -> Result<Vec<Strin
 }
 
 /// The role that the flags ask for, or `None` to delete it.
-fn wanted_role(flags: &Flags, status: &Status, name: &str) -> Result<Option<Role>> {
+fn wanted_role(flags: &Flags, status: &Overview, name: &str) -> Result<Option<Role>> {
     if flags.is_on("delete") {
         return check_unused(status, name).map(|()| None);
     }
@@ -138,7 +137,7 @@ fn wanted_role(flags: &Flags, status: &Status, name: &str) -> Result<Option<Role
     Ok(Some(role))
 }
 
-fn check_unused(status: &Status, name: &str) -> Result {
+fn check_unused(status: &Overview, name: &str) -> Result {
     let users =
         Vec::from_iter(status.invitations.iter().filter(|it| it.role == name).map(|it| it.names.clone()));
     let text = if !status.roles.contains_key(name) {
@@ -156,7 +155,7 @@ fn check_unused(status: &Status, name: &str) -> Result {
     Err(escape_control(text).into())
 }
 
-fn current_role(status: &Status, name: &str) -> Result<Role> {
+fn current_role(status: &Overview, name: &str) -> Result<Role> {
     let Some(rights) = status.roles.get(name) else {
         return Err(format!("There is no role '{}'. To create it, omit -add.", escape_control(name)).into());
     };
@@ -171,7 +170,7 @@ fn current_role(status: &Status, name: &str) -> Result<Role> {
 }
 
 /// The flags of the current role that the new one does not cover.
-fn lost_rights(status: &Status, role: &Role) -> Vec<String> {
+fn lost_rights(status: &Overview, role: &Role) -> Vec<String> {
     let mut lost = Vec::new();
     for (right, patterns) in status.roles.get(role.name()).into_iter().flatten() {
         for old in patterns {

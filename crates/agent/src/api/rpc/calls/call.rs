@@ -136,7 +136,7 @@ impl Call {
             name::TRUST_UNSIGNED => Self::Agent(AgentCall::MembersWithUnsignedValues),
             name::TRUST_ADD => {
                 // A client of version 0.2 has no way to pass -force on.
-                let publication = Publication { record: decode(body)?, base: None, is_forced: true };
+                let publication = Publication::new(decode(body)?, None, true);
                 Self::Agent(AgentCall::Admin(trust::Request::Publish(publication)))
             }
             name::TRUST_ADMIN => Self::Agent(AgentCall::Admin(decode(body)?)),

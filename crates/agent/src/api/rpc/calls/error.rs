@@ -42,6 +42,8 @@ pub(in crate::api::rpc) enum CallFailure {
          the keys with -dry-run"
     )]
     AlreadyReverted { key: String, time: String },
+    #[error("the agent is too old for this request; upgrade it")]
+    UnknownRequest,
     /// The thread that builds a large result has not completed.
     #[error(transparent)]
     Thread(#[from] JoinError),

@@ -14,7 +14,7 @@ mod values;
 use serfdom_client::remote::trust::Request;
 
 use self::call::AgentCall;
-use self::error::Outcome;
+use self::error::{CallFailure, Outcome};
 use crate::api::call::encode;
 use crate::core::Core;
 use crate::core::local::handle::LocalNode;
@@ -101,5 +101,6 @@ async fn execute_for_admin(core: &Core, request: Request) -> Outcome {
         Request::Export => encode(&core.export_records().await?),
         Request::Import(records) => encode(&core.import_records(&records).await?),
         Request::Adopt { member, is_dry_run } => encode(&core.adopt(member, is_dry_run).await?),
+        _ => return Err(CallFailure::UnknownRequest),
     })
 }
