@@ -1,6 +1,6 @@
 //! What the readers of tags see in them. Roles must judge a tag by the same rules.
 
-use crate::serf::sites::{SITE_TAG, ZONE_TAG, is_site_name};
+use crate::serf::sites::{SITE_TAG, ZONE_TAG};
 
 /// DNS ignores the case of a key.
 pub(super) fn is_service_tag(key: &[u8]) -> bool {
@@ -12,10 +12,9 @@ pub(super) fn is_free_tag(key: &[u8], value: &[u8]) -> bool {
     let (Ok(key), Ok(value)) = (str::from_utf8(key), str::from_utf8(value)) else { return false };
 
     match key {
-        "drained" => is_word(value),
+        "drained" | SITE_TAG | ZONE_TAG => is_word(value),
         // Operators also write a reason here, and omitting the tag would put their member back into service.
         "failing" => !value.contains(|character: char| character == '=' || character.is_control()),
-        SITE_TAG | ZONE_TAG => is_site_name(&value.to_ascii_lowercase()),
         "port" => is_port(value),
         _ => key.strip_prefix("port_").is_some_and(is_word) && is_port(value),
     }
@@ -25,8 +24,10 @@ fn is_word(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
+/// A port number, or a name such as `http`.
 fn is_port(text: &str) -> bool {
-    !text.starts_with('+') && text.parse::<u16>().is_ok_and(|port| port != 0)
+    let is_name = text.starts_with(|first: char| first.is_ascii_alphabetic());
+    is_word(text) && (is_name || text.parse::<u16>().is_ok_and(|port| port != 0))
 }
 
 /// The tags that a script finds in the text `KEY=VALUE`. Handlers and `serf members` separate tags with commas, and

@@ -33,6 +33,8 @@ fn free_tags_admit_only_their_own_syntax() {
         ("port_Web-2", "65535"),
         ("site", "AMS"),
         ("zone", "ams-2"),
+        ("zone", "eu.west"),
+        ("port", "http"),
         ("drained", "true"),
         ("failing", "disk,web.http"),
         ("failing", "disk full"),
