@@ -28,7 +28,7 @@ pub(super) fn examine<'a>(serf: &Serf, members: &'a [Member]) -> (Vec<Fault>, Ve
         own.push(Fault::UnsignedValues { count: status.invalid_values });
     }
 
-    let keys = key_fingerprints(serf);
+    let keys = key_fingerprints(serf, &status.intents);
     for intent in status.intents.iter().filter(|intent| !is_finished(intent, &status, &keys)) {
         own.push(Fault::UnfinishedRevocation {
             names: logged_name(intent.names.as_bytes()),

@@ -6,9 +6,9 @@ use serfdom::{Name, Serf, Status};
 
 /// The keys of this node. An exposed key stays among them if a rotation has replaced it without knowing of the
 /// revocation, because the revoked machine may have received its successor.
-pub(crate) fn key_fingerprints(serf: &Serf) -> Vec<u64> {
+pub(crate) fn key_fingerprints(serf: &Serf, intents: &[Intent]) -> Vec<u64> {
     let mut keys: Vec<_> = serf.keys().local().iter().map(key_fingerprint).collect();
-    for intent in serf.trust().status().into_iter().flat_map(|status| status.intents) {
+    for intent in intents {
         let exposed = intent.exposed_keys.first().filter(|key| !keys.contains(key));
         keys.extend(exposed.filter(|_| serf.keys().predates_revocation(intent.invitation)));
     }

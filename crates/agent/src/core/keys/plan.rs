@@ -82,10 +82,11 @@ impl<'a> Plan<'a> {
         let mut faults = Faults::default();
         plan.select_recipients(&mut faults);
 
-        let keys = key_fingerprints(serf);
-        let mut intents = trust.iter().flat_map(|trust| &trust.intents);
-        plan.avoids_gossip = intents.any(|intent| intent.exposed_keys.iter().any(|key| keys.contains(key)))
-            && plan.recipients.iter().all(Member::accepts_calls);
+        let intents = trust.as_ref().map_or(&[][..], |trust| &trust.intents);
+        let keys = key_fingerprints(serf, intents);
+        plan.avoids_gossip =
+            intents.iter().any(|intent| intent.exposed_keys.iter().any(|key| keys.contains(key)))
+                && plan.recipients.iter().all(Member::accepts_calls);
 
         plan.check_agents(&mut faults).await;
         if let Some(trust) = &trust {
