@@ -8,6 +8,8 @@ All agents have data directories, and run on the loopback interface of a network
 rest        Both clusters run at the same time, before any event. The figures are from the metrics of all agents.
 events      The clusters take turns, and so do the agents that fire. The time runs from the HTTP request until the last agent has
             sent the event on its HTTP stream. No event is coalesced.
+flood       For 10 s, 64 clients open connections to the gossip port of a lone agent and send the first message of a TLS
+            handshake. Without invitations, the agent closes them unanswered. Pings measure the delay of a probe.
 newcomer    Of two agents, the second imports the values. A third starts alone, and then joins. The time runs from `serf join`
             until its metrics count all values. Pings measure its pauses, as in pauses.py.
 revocation  The first agent then revokes the second, and signs its values anew. The pings go to the first agent and to the
@@ -21,12 +23,14 @@ import json
 import os
 import selectors
 import socket
+import ssl
 import statistics
 import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -44,6 +48,8 @@ SETTLING_SECONDS = 10
 EVENT_PAUSE = 0.75
 # An agent is idle if it uses less than this share of a processor for a second. The answers to pings are part of that.
 IDLE_SHARE = 0.25
+FLOOD_CLIENTS = 64
+FLOOD_SECONDS = 10
 TRAFFIC = {
     "datagrams": ["serf_gossip_datagrams_sent_total"],
     "connections": ["serf_gossip_connections_opened_total"],
@@ -226,6 +232,50 @@ def measure_events(clusters: list[Cluster], count: int) -> None:
     row(f"{what}: longest, ms", max(plain), max(trust), "ratio 2")
 
 
+def client_hello() -> bytes:
+    sent = ssl.MemoryBIO()
+    with suppress(ssl.SSLWantReadError):
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), sent, server_hostname="serf").do_handshake()
+    return sent.read()
+
+
+def begin_handshakes(agent: Agent, deadline: float) -> int:
+    """Returns how many the agent has answered with its side of the handshake."""
+    hello, answered = client_hello(), 0
+    while time.monotonic() < deadline:
+        with suppress(ConnectionError), socket.create_connection(agent.gossip, TIMEOUT) as stream:
+            stream.sendall(hello)
+            answered += stream.recv(1) == hello[:1]
+    return answered
+
+
+def flood(agent: Agent) -> dict[str, float]:
+    pings = start_pings(agent)
+    began, cpu_before = time.monotonic(), agent.cpu_seconds()
+    with ThreadPoolExecutor(FLOOD_CLIENTS) as pool:
+        answered = sum(pool.map(partial(begin_handshakes, agent), [began + FLOOD_SECONDS] * FLOOD_CLIENTS))
+    seconds, cpu_seconds = time.monotonic() - began, agent.cpu_seconds() - cpu_before
+
+    latencies, lost = pings.finish()
+    return {
+        "answered handshakes per second": answered / seconds,
+        "share of a processor, %": cpu_seconds / seconds * 100,
+        "median ping, ms": statistics.median(latencies),
+        "longest ping, ms": latencies[-1],
+        "lost pings": lost,
+    }
+
+
+def measure_flood(program: str) -> None:
+    with running(program, 1, has_trust=False) as cluster:
+        plain = flood(cluster.agents[0])
+    with running(program, 1, has_trust=True) as cluster:
+        trust = flood(cluster.agents[0])
+
+    for what in plain:
+        row(f"in a flood: {what}", plain[what], trust[what], digits=2)
+
+
 class CatchUp(NamedTuple):
     seconds: float
     cpu_seconds: float
@@ -300,6 +350,7 @@ def main() -> None:
     with start(has_trust=False) as plain, start(has_trust=True) as trust:
         measure_rest([plain, trust], options.rest)
         measure_events([plain, trust], options.events)
+    measure_flood(options.program)
     measure_values(options.program, options.values)
 
 
