@@ -211,9 +211,20 @@ impl Trust<'_> {
     ///
     /// # Errors
     /// Those of [`Trust::define_role`], or a live member has not confirmed that it has the same values.
+    /// [`Trust::force_collect`] does not need that.
     pub async fn collect(self, admin: &AdminKey) -> Result<Vec<String>, Error> {
         let (stamp, keys) = self.plan_collection(&self.required_status()?);
         self.add_record(admin.collect(stamp, &keys)).await
+    }
+
+    /// Like [`Trust::collect`], but goes ahead when a live member does not confirm its values. That member then runs the same
+    /// risk as one that is down.
+    ///
+    /// # Errors
+    /// Those of [`Trust::define_role`].
+    pub async fn force_collect(self, admin: &AdminKey) -> Result<Vec<String>, Error> {
+        let (stamp, keys) = self.plan_collection(&self.required_status()?);
+        self.write(Write::record_with(admin.collect(stamp, &keys), None, true)).await
     }
 
     fn required_status(self) -> Result<Status, Error> {

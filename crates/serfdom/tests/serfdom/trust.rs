@@ -1,6 +1,7 @@
 //! Invitations and roles, on tokio's paused clock and an in-memory network.
 
 use std::fmt::Debug;
+use std::time::Duration;
 
 use base64ct::{Base64UrlUnpadded, Encoding};
 use serfdom::transport::Memory;
@@ -34,8 +35,13 @@ struct Cluster {
 
 impl Cluster {
     async fn new() -> Self {
+        Self::with(|_| {}).await
+    }
+
+    async fn with(change: impl FnOnce(&mut Config)) -> Self {
         let (network, admin) = (Memory::new(), generate_admin_key().unwrap());
-        let ops = start(invited(&network, 1, &create_credential(&admin, "n1", Role::ADMIN).unwrap())).await;
+        let credential = create_credential(&admin, "n1", Role::ADMIN).unwrap();
+        let ops = start(changed(invited(&network, 1, &credential), change)).await;
 
         within(ops.caught_up()).await.unwrap();
         ops.trust().define_role(&admin, &web_role()).await.unwrap();
@@ -247,6 +253,20 @@ async fn admin_key_of_another_cluster_adds_no_record() {
     assert_eq!(trust_error(trust.invite(&other, "n2", Role::ADMIN).await), TrustError::OtherCluster);
     assert_eq!(trust_error(trust.collect(&other).await), TrustError::OtherCluster);
     assert_eq!(trust.status().unwrap().digest, digest);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_forced_collection_goes_ahead_without_a_live_member() {
+    // With such rare probes, the silent member stays listed as alive.
+    let cluster = Cluster::with(|config| config.gossip.probe_interval = Duration::from_secs(24 * 3600)).await;
+    drop(cluster.join(cluster.invite(2).await).await);
+    let trust = cluster.ops.trust();
+
+    assert_eq!(trust_error(trust.collect(&cluster.admin).await), TrustError::NotAgreed("n2".into()));
+    assert_eq!(trust.status().unwrap().collected_until, None);
+
+    trust.force_collect(&cluster.admin).await.unwrap();
+    assert!(trust.status().unwrap().collected_until.is_some());
 }
 
 /// The secret key and the public key of test 1 in RFC 8032, section 7.1.
