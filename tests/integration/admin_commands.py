@@ -281,7 +281,9 @@ def value_that_the_admin_has_missed_stays_until_it_is_adopted_or_replaced(cluste
 
     cluster.network.heal()
     expect([holder], revoked, revoked(n1))
-    cluster.reboot([holder])
+    cluster.stop([holder], signal.SIGTERM)
+    assert "stopping with retained values" in holder.log(), holder.log()
+    cluster.start([holder])
     expect_values([holder], values)
     expect([holder], trust_findings, {"retained-values"})
     expect([n1, n2], trust_findings, {"values-incomplete"})
@@ -430,6 +432,37 @@ def role_changes_on_both_sides_of_a_partition_lose_no_right(cluster):
     cluster.network.heal()
     expect_cluster(cluster.machines)
     expect_granted(cluster.machines, granted)
+
+
+@case
+def rotation_does_not_lock_out_the_group_of_an_excluded_member(cluster):
+    n1, n2, n3 = establish(cluster, "web", "web")
+    stolen, absent = start_newcomer(cluster), start_newcomer(cluster)
+    expect_cluster(cluster.machines)
+    locked_out = [absent.name, "locked out"]
+
+    kill(cluster, [stolen, absent])
+    result = n1.attempt(f"keys -rotate -exclude={stolen}")
+    expect_exit(result, 1)
+    expect_words(result, locked_out)
+
+    cluster.start([absent])
+    expect(cluster.running, failed_members, {stolen.name})
+    n1.command(f"keys -rotate -exclude={stolen}")
+    expect([n1, n2, absent], trust_findings, {"invitation-excluded"})
+
+    kill(cluster, [absent])
+    result = n1.attempt("keys -rotate")
+    expect_exit(result, 1)
+    expect_words(result, locked_out)
+
+    # A revocation is too urgent to wait for it.
+    result = n1.attempt(f"revoke {n3}")
+    expect_exit(result, 0)
+    expect_words(result, [absent.name, "new invitation"])
+
+    n1.command("revoke spot*")
+    expect([n1, n2], trust_findings, set())
 
 
 @case

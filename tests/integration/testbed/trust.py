@@ -35,7 +35,7 @@ def keyring(machine):
 def trust_findings(machine):
     report = json.loads(machine.attempt("status -format=json").stdout)
     codes = {finding["code"] for finding in report["doctor"]["findings"]}
-    return codes & {"retained-values", "values-incomplete", "values-dropped", "revocation-unfinished", "audit-mode"}
+    return codes & {"retained-values", "values-incomplete", "values-dropped", "revocation-unfinished", "invitation-excluded", "audit-mode"}
 
 
 def expect_cluster(machines):

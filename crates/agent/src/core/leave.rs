@@ -46,6 +46,15 @@ impl Core {
     }
 
     async fn attempt_hand_over(&self) -> Result<(), NotHandedOver> {
+        // Peers refuse these values, and stop reporting them once this node has left.
+        if let count @ 1.. = self.serf.values().status().retained {
+            log::warn!(
+                target: "agent",
+                "stopping with retained values, which other members may lack; to keep them, start the agent again \
+                 and run `serf trust adopt NODE` on an admin: count={count}"
+            );
+        }
+
         // A node that has shut down by itself has nothing left to try.
         let result = self.serf.hand_over().await;
         if !matches!(result, Err(Error::Failed(Failure::State(StateError::NotHandedOver)))) {

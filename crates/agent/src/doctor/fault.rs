@@ -158,6 +158,10 @@ faults! {
     UnfinishedRevocation { names: String, id: u64 }: "revocation-unfinished",
         "The revocation of '{names}' is not finished, so that machine may still have access.",
         "Run `serf revoke {id:016x}` on any admin. Add -keep-key if the machine has been wiped.";
+    ExcludedInvitation { names: String, id: u64 }: "invitation-excluded",
+        "`serf keys -rotate -exclude` has shut out the invitation for '{names}'. It is still valid, but no machine can \
+         fetch a key with it.",
+        "Give a new invitation to any machine that should stay, and then run `serf revoke {id:016x}` on an admin.";
     RetainedValues { count: usize }: "retained-values",
         "It retains {count} value(s) from a writer that has lost its right, so new members do not receive them.",
         "To keep them, run `serf trust adopt NODE` on an admin. To discard one, overwrite or delete its key.";

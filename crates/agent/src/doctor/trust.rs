@@ -36,6 +36,14 @@ pub(super) fn examine<'a>(serf: &Serf, members: &'a [Member]) -> (Vec<Fault>, Ve
         });
     }
 
+    let excluded = serf.keys().excluded_invitations();
+    for invitation in status.invitations.iter().filter(|invitation| excluded.contains(&invitation.id)) {
+        own.push(Fault::ExcludedInvitation {
+            names: logged_name(invitation.names.as_bytes()),
+            id: invitation.id,
+        });
+    }
+
     let mut of_members = Vec::new();
     for member in members.iter().filter(|member| member.status == Status::Alive) {
         let fault = match serf.trust().member(&member.name) {

@@ -34,6 +34,15 @@ const NO_CALLS: &str = "can receive a key only through gossip, where an excluded
     Serfdom 48e933f, an embedded node, or tags of more than 509 bytes); upgrade it, or block the excluded machines in \
     the firewall of every member, remove them with `serf force-leave -prune`, and run `serf keys -rotate`";
 
+/// Why a member with a valid invitation cannot fetch a key that it has missed.
+#[derive(Clone, Copy, PartialEq, derive_more::Display)]
+enum Obstacle {
+    #[display("Serfdom 0.2.0 cannot fetch a key")]
+    OldRelease,
+    #[display("it shares the invitation of an excluded member")]
+    ExcludedInvitation,
+}
+
 /// A rotation that has passed the check.
 pub(super) struct Plan<'a> {
     serf: &'a Serf,
@@ -48,8 +57,8 @@ pub(super) struct Plan<'a> {
     pub(super) excluded_invitations: Vec<u64>,
     /// The members that have left, are not excluded, and have no invitation.
     left: Vec<String>,
-    /// The patterns of names of the valid invitations. Empty unless this node enforces roles.
-    invited: Vec<String>,
+    /// The valid invitations. Empty unless this node enforces roles.
+    invited: Vec<Invitation>,
     /// The invited members that have failed or left.
     absent: BTreeSet<Name>,
     /// Whether an interrupted rotation has locked the keys of a member, so that only calls can change them.
@@ -73,11 +82,15 @@ impl<'a> Plan<'a> {
             key_servers: Vec::new(),
             excluded_invitations: Vec::new(),
             left: Vec::new(),
-            invited: invitations.map(|invitation| invitation.names.clone()).collect(),
+            invited: invitations.cloned().collect(),
             absent: BTreeSet::new(),
             has_locks: false,
             avoids_gossip: false,
         };
+
+        if let Some(trust) = &trust {
+            plan.exclude_invitations(&trust.invitations);
+        }
 
         let mut faults = Faults::default();
         plan.select_recipients(&mut faults);
@@ -89,9 +102,6 @@ impl<'a> Plan<'a> {
                 && plan.recipients.iter().all(Member::accepts_calls);
 
         plan.check_agents(&mut faults).await;
-        if let Some(trust) = &trust {
-            plan.exclude_invitations(&trust.invitations);
-        }
         faults.into_result()?;
 
         // In the audit mode any member may rotate, but only an admin can sign for the key.
@@ -131,26 +141,28 @@ impl<'a> Plan<'a> {
     }
 
     fn absence_warnings(&self) -> Vec<String> {
-        let (mut recent, mut old) = (Vec::new(), Vec::new());
-        for name in &self.absent {
-            let is_old = self.serf.member(name).is_some_and(|member| is_old_release(&member));
-            if is_old { &mut old } else { &mut recent }.push(logged_name(name.as_bytes()));
-        }
-
         let mut warnings = Vec::new();
-        if !recent.is_empty() {
-            warnings.push(format!(
-                "these members are down or cut off, and keep the old key until they return and fetch the new one, \
-                 which needs a version after 0.2.0: {}",
-                first_of(&recent)
-            ));
-        }
-        if !old.is_empty() {
-            warnings.push(format!(
-                "these members are down or cut off, and run Serfdom 0.2.0, which cannot fetch the new key: {}; \
-                 upgrade them before they return",
-                first_of(&old)
-            ));
+        for obstacle in [None, Some(Obstacle::OldRelease), Some(Obstacle::ExcludedInvitation)] {
+            let absent = self.absent.iter().filter(|name| self.obstacle(name) == obstacle);
+            let names: Vec<_> = absent.map(|name| logged_name(name.as_bytes())).collect();
+            if names.is_empty() {
+                continue;
+            }
+
+            let names = first_of(&names);
+            let consequence = match obstacle {
+                None => format!(
+                    "keep the old key until they return and fetch the new one, which needs a version after 0.2.0: {names}"
+                ),
+                Some(Obstacle::OldRelease) => format!(
+                    "run Serfdom 0.2.0, which cannot fetch the new key: {names}; upgrade them before they return"
+                ),
+                Some(Obstacle::ExcludedInvitation) => format!(
+                    "cannot fetch the new key, because they share the invitation of an excluded member: {names}; give \
+                     them a new invitation before they return"
+                ),
+            };
+            warnings.push(format!("these members are down or cut off, and {consequence}"));
         }
         warnings
     }
@@ -162,8 +174,9 @@ impl<'a> Plan<'a> {
             let is_planned = self.names.contains(&member.name)
                 || self.is_excluded(member)
                 || self.absent.contains(&member.name);
-            let can_fetch =
-                self.is_invited(&member.name) && member.agent_version().is_some() && !is_old_release(member);
+            let can_fetch = self.is_invited(&member.name)
+                && member.agent_version().is_some()
+                && self.obstacle(&member.name).is_none();
             if !is_planned && !can_fetch && member.status != Status::Left {
                 faults.add(&member.name, reason);
             }
@@ -177,7 +190,25 @@ impl<'a> Plan<'a> {
 
     /// Without the signed state of an absent member, only its name shows its invitation.
     fn is_invited(&self, name: &Name) -> bool {
-        self.invited.iter().any(|names| covers_name(names, name.as_bytes()))
+        self.invited.iter().any(|invitation| covers_name(&invitation.names, name.as_bytes()))
+    }
+
+    /// The invitation of a verified member. For any other name, those that it may have.
+    fn invitations_of(&self, name: &Name, invitations: &[Invitation]) -> Vec<u64> {
+        if let Some(Ok(member)) = self.serf.trust().member(name) {
+            return vec![member.invitation];
+        }
+        invitations.iter().filter(|it| covers_name(&it.names, name.as_bytes())).map(|it| it.id).collect()
+    }
+
+    fn obstacle(&self, name: &Name) -> Option<Obstacle> {
+        let earlier = self.serf.keys().excluded_invitations();
+        let is_excluded = |id| self.excluded_invitations.contains(id) || earlier.contains(id);
+        if self.invitations_of(name, &self.invited).iter().any(is_excluded) {
+            return Some(Obstacle::ExcludedInvitation);
+        }
+
+        self.serf.member(name).filter(is_old_release).map(|_| Obstacle::OldRelease)
     }
 
     fn is_verified(&self, name: &Name) -> bool {
@@ -193,14 +224,18 @@ impl<'a> Plan<'a> {
     }
 
     fn add_failed(&mut self, name: &Name, faults: &mut Faults) {
-        // Only a revocation is urgent enough to lock a member out until its upgrade.
-        let is_old = self.serf.member(name).is_some_and(|member| is_old_release(&member));
-        if self.is_invited(name) && is_old && !self.options.is_direct {
-            faults.add(name, format_args!("has failed, and would be locked out, because Serfdom 0.2.0 cannot fetch a key; {REMOVAL_REMEDY}"));
-        } else if self.is_invited(name) {
-            self.absent.insert(name.clone());
-        } else {
-            faults.add(name, format_args!("has failed, and would be locked out; {}", self.remedy(name)));
+        if !self.is_invited(name) {
+            return faults
+                .add(name, format_args!("has failed, and would be locked out; {}", self.remedy(name)));
+        }
+
+        // Only a revocation is urgent enough to lock a member out.
+        match self.obstacle(name).filter(|_| !self.options.is_direct) {
+            Some(obstacle) => faults.add(
+                name,
+                format_args!("has failed, and would be locked out, because {obstacle}; {REMOVAL_REMEDY}"),
+            ),
+            None => _ = self.absent.insert(name.clone()),
         }
     }
 
@@ -208,12 +243,7 @@ impl<'a> Plan<'a> {
     fn exclude_invitations(&mut self, invitations: &[Invitation]) {
         let options = self.options;
         for name in options.excluded.iter().filter(|_| !options.is_direct) {
-            if let Some(Ok(member)) = self.serf.trust().member(Name::from(name)) {
-                self.excluded_invitations.push(member.invitation);
-            } else {
-                let covering = invitations.iter().filter(|it| covers_name(&it.names, name.as_bytes()));
-                self.excluded_invitations.extend(covering.map(|invitation| invitation.id));
-            }
+            self.excluded_invitations.extend(self.invitations_of(&name.into(), invitations));
         }
     }
 

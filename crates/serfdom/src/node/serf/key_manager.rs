@@ -163,6 +163,11 @@ impl KeyManager<'_> {
         self.exchange().is_ok_and(|exchange| exchange.predates_revocation(&self.local()[0], invitation))
     }
 
+    /// The invitations that a rotation has excluded, so that they fetch no key.
+    pub fn excluded_invitations(&self) -> Vec<u64> {
+        self.exchange().map(|exchange| exchange.excluded(&self.local()[0])).unwrap_or_default()
+    }
+
     /// Signs that `key` replaces all earlier keys, and that the `excluded` invitations may fetch no key any more.
     /// Returns that proof, and the records that precede the key.
     ///

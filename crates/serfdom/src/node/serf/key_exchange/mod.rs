@@ -88,6 +88,11 @@ impl KeyExchange {
         self.local.proof_of(key).is_some_and(|proof| !proof.rotation.follows_revocation_of(invitation))
     }
 
+    /// The invitations that get no key while this one is the primary key.
+    pub(super) fn excluded(&self, primary: &Key) -> Vec<u64> {
+        self.local.excluded(primary)
+    }
+
     /// Asks those peers of a failed join that have another key. Returns whether the join is worth repeating.
     pub(super) async fn fetch_for_join(
         &self,
