@@ -171,7 +171,8 @@ async fn dropped_agent_stops_all_its_tasks() {
     drop(agent);
     let metrics = tokio::runtime::Handle::current().metrics();
     until("all tasks have ended", async || metrics.num_alive_tasks() == 0).await;
-    UdpSocket::bind(gossip).await.expect("the port is free");
+    // A process that another test is starting holds a copy of the socket for a moment.
+    until("the port is free", async || UdpSocket::bind(gossip).await.is_ok()).await;
     drop(connection);
 }
 

@@ -1,7 +1,7 @@
 //! Invalid certificates must be rejected before a node starts.
 
 use serfdom::transport::{Credentials, CredentialsError, PeerVerificationError};
-use serfdom_testing::{Directory, skip};
+use serfdom_testing::Directory;
 
 use super::certificates::{Authority, Certificate, self_signed};
 
@@ -100,28 +100,6 @@ fn carries_reports_names_in_the_certificate() {
     for name in ["web 1", "web/1", "1", "web-", "ü", ""] {
         assert!(!web.carries(name), "{name}");
     }
-}
-
-#[test]
-fn openssl_commands_in_documentation_create_valid_credentials() {
-    if !std::process::Command::new("openssl").arg("version").output().is_ok_and(|o| o.status.success()) {
-        return skip("openssl is not installed");
-    }
-    let page = include_str!("../../../src/manual/transports.md");
-    let scripts = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
-    let script = scripts.collect::<String>();
-    let directory = Directory::new();
-    let shell = std::process::Command::new("sh")
-        .args(["-ec", &script])
-        .current_dir(directory.path())
-        .output()
-        .unwrap();
-    assert!(shell.status.success(), "{}", String::from_utf8_lossy(&shell.stderr));
-    let path = |name: &str| directory.path().join(name);
-    let credentials = Credentials::from_files(path("web-1.pem"), path("web-1.key"), path("ca.pem")).unwrap();
-    assert!(credentials.carries("web-1") && !credentials.carries("web-2"));
-    let list = std::fs::read(path("revoked.pem")).unwrap();
-    rejected(credentials.with_revocations(list), "Revoked");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use serfdom::{Config, Error, Failure, RequestError, Serf};
 use serfdom_testing::{Directory, skip};
 
-use crate::{LIMIT, until, within};
+use crate::wait::{LIMIT, until, within};
 
 /// Parts of the lines that an agent logs in any cluster. Probes can fail on a busy machine.
 const USUAL_LINES: [&str; 11] = [
