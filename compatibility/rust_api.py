@@ -33,16 +33,25 @@ def observe(workspace: Path, baseline: Sections, is_new_release: bool = False) -
     complete = {crate: descriptions[crate, ALL_FEATURES] for crate in plan}
     names = {fact.partition(": ")[0] for facts in baseline.values() for fact in facts if SAME_AS not in fact}
 
+    internal = {package["name"].replace("-", "_") for package in packages if is_internal(package)}
+    packages = [package for package in packages if not is_internal(package)]
+
     sections = {}
     for crate, sets in plan.items():
+        if crate in internal:
+            continue
         earlier: set[str] = set()
         for name in sets:
-            facts = Crate(crate, Paths(complete | {crate: descriptions[crate, name]}, names)).facts()
+            facts = Crate(crate, Paths(complete | {crate: descriptions[crate, name]}, names, internal)).facts()
             sections[f"{crate} with {name}"] = facts - earlier if is_new_release else facts
             earlier |= facts
     mentioned = {name for facts in sections.values() for fact in facts for name in re.findall(r"(?<![:\w])(\w+)::", fact)}
     sections[MANIFESTS] = {fact for package in packages for fact in manifest_facts(package, mentioned)}
     return sections
+
+
+def is_internal(package: Any) -> bool:
+    return bool((package["metadata"] or {}).get("serfdom", {}).get("internal"))
 
 
 def feature_sets(packages: list[Any], baseline: Sections | None) -> rustdoc_json.Plan:

@@ -29,9 +29,10 @@ class Paths:
     """The items of all published crates, each with its public paths and one name.
 
     The name is the path that the baseline uses, as long as that path exists. Neither a move nor a new path changes it.
+    The items of an internal crate have only the paths under which other crates export them.
     """
 
-    def __init__(self, crates: dict[str, Any], baseline_names: set[str]) -> None:
+    def __init__(self, crates: dict[str, Any], baseline_names: set[str], internal: set[str]) -> None:
         self.crates = crates
         self.baseline_names = baseline_names
         self.definitions = {
@@ -43,7 +44,8 @@ class Paths:
         # A text stands for an item of another project.
         self.paths: dict[Item | str, list[str]] = defaultdict(list)
         for crate, description in crates.items():
-            self.walk(Item(crate, description["root"]), crate, [])
+            if crate not in internal:
+                self.walk(Item(crate, description["root"]), crate, [])
 
     def json(self, item: Item) -> Any:
         return self.crates[item.crate]["index"][str(item.id)]

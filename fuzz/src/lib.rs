@@ -13,7 +13,6 @@ mod filter;
 mod hcl;
 mod key_exchange;
 mod mdns;
-mod model;
 mod node;
 pub mod seeds;
 mod state_file;

@@ -55,17 +55,19 @@ pub mod catalog {
 
     pub use serfdom_client::message::CATALOG_STATUS;
     pub use serfdom_client::remote::members::{DRAINED_TAG, FAILING_TAG};
+    pub use serfdom_discovery::catalog::{AWAITS_JOIN, RoundTrips};
+    pub use serfdom_discovery::names::identifier;
+    pub use serfdom_discovery::selector::{InvalidSelector, Selector};
 
-    pub use crate::model::catalog::{AWAITS_JOIN, RoundTrips};
-    pub use crate::model::names::identifier;
     pub use crate::model::outages::Outages;
-    pub use crate::model::selector::{InvalidSelector, Selector};
     pub use crate::model::view::{Catalog, Entry};
 }
 
 #[doc(hidden)]
 pub mod command_line {
     //! What the program `serf` shares with the agent. Other programs have no use for it.
+
+    pub use serfdom::proto::trees::{CollectTree, Tree};
 
     pub use crate::core::data_dir::check_data_dir;
     pub use crate::core::rendering::check_templates;
@@ -77,7 +79,6 @@ pub mod command_line {
     pub use crate::support::platform::{SignalKind, listen_for};
     pub use crate::support::shell::export_rpc_addr;
     pub use crate::support::text::nearest;
-    pub use serfdom::proto::trees::{CollectTree, Tree};
 }
 
 pub mod events {

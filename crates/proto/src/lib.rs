@@ -41,5 +41,7 @@ pub mod serf;
 mod serialize;
 pub mod swim;
 #[doc(hidden)]
+pub mod text;
+#[doc(hidden)]
 pub mod trees;
 pub mod wire;

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use serfdom_client::remote::wire::MemberDrain;
+use serfdom_discovery::node::Node;
 use tokio::sync::watch;
 
 use crate::config::service::NODE_ID;
@@ -11,7 +12,6 @@ use crate::core::Core;
 use crate::core::local::error::RegistryError;
 use crate::core::local::handle::LocalNode;
 use crate::history::{CheckErrors, ServiceAction};
-use crate::model::node::Node;
 use crate::model::tokens::{Need, Refusal, Right, Token};
 use crate::support::text::logged_name;
 

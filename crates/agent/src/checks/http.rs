@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use serfdom_discovery::service::CheckStatus;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -14,7 +15,6 @@ use super::outcome::Outcome;
 use super::request::Request;
 use super::response::{Head, read_head};
 use super::tls::{self, Protocol, Tls};
-use crate::model::service::CheckStatus;
 
 /// An endless body delays the next attempt for this time, if attempts are more frequent.
 const BODY_TIME_MIN: Duration = Duration::from_secs(2);

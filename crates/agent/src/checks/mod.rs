@@ -25,6 +25,7 @@ use std::io;
 use std::time::Duration;
 
 pub use serfdom_client::remote::services::CheckSettings;
+use serfdom_discovery::service::CheckStatus;
 use tokio::net::TcpStream;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -33,7 +34,6 @@ use self::grpc::GrpcCheck;
 use self::http::HttpCheck;
 use self::outcome::Outcome;
 pub(crate) use self::url::without_password;
-use crate::model::service::CheckStatus;
 use crate::support::shell;
 use crate::support::text::os_error;
 

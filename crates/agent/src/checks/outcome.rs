@@ -1,6 +1,6 @@
 //! The result of one attempt of a check, or one report of an application.
 
-use crate::model::service::CheckStatus;
+use serfdom_discovery::service::CheckStatus;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outcome {

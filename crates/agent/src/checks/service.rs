@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use serfdom_discovery::service::CheckStatus;
+use serfdom_discovery::service::announcement::{DRAIN_REASON_MAX, ERROR_MAX};
+use serfdom_discovery::service::details::CheckDetails;
+
 use super::{Check, Test, without_password};
-use crate::model::service::CheckStatus;
-use crate::model::service::announcement::{DRAIN_REASON_MAX, ERROR_MAX};
-use crate::model::service::details::CheckDetails;
 use crate::support::text::printable;
 
 /// Maximum length of the URL or address in a check that a client registers, in bytes. The agent stores it.

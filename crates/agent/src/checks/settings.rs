@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use serfdom::duration::GoDuration;
+use serfdom_discovery::names::{InvalidName, validate_name};
+use serfdom_discovery::service::CheckStatus;
 
 use super::dialect::Dialect;
 use super::endpoint::{Endpoint, InvalidAddress};
@@ -13,8 +15,6 @@ use super::service::{Kind, OnRegistration, Origin, ServiceCheck, TARGET_MAX};
 use super::tls::{Tls, TlsError, Trust};
 use super::url::{Url, without_zone};
 use super::{Check, CheckSettings, EVERY_MIN, Test};
-use crate::model::names::{InvalidName, validate_name};
-use crate::model::service::CheckStatus;
 use crate::support::duration_text::is_unset;
 
 /// What is wrong with a check, and what to do.

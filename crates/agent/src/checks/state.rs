@@ -4,10 +4,10 @@ use std::fmt::Display;
 use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
+use serfdom_discovery::service::{CheckResult, CheckStatus, NO_RESULT};
 
 use super::Check;
 use super::outcome::Outcome;
-use crate::model::service::{CheckResult, CheckStatus, NO_RESULT};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct State {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::ServerConfig;
+use serfdom_discovery::locality::Locality;
 
 use super::profile::Profile;
 use super::service::Definition;
@@ -12,7 +13,6 @@ use super::settings::Settings;
 use super::values::Values;
 use crate::checks::Check;
 use crate::model::handlers::EventHandlers;
-use crate::model::locality::Locality;
 use crate::model::tokens::Token;
 use crate::templates::Template;
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use log::Level;
 use rustls::ServerConfig;
 use serfdom::{Tags, settings_table as table};
+use serfdom_discovery::locality::Locality;
 
 use super::diagnostic::{Diagnostic, Fault, Kind};
 use super::evaluated::Config;
@@ -14,7 +15,6 @@ use super::loading::Loaded;
 use super::service::Definition;
 use crate::checks::Check;
 use crate::model::handlers::EventHandlers;
-use crate::model::locality::Locality;
 use crate::model::tokens::{Token, hash};
 use crate::templates::Template;
 

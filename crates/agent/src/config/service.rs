@@ -5,12 +5,12 @@
 pub(crate) mod admission;
 
 pub use serfdom_client::remote::services::ServiceSettings;
+use serfdom_discovery::service::{InvalidService, Service, Strictness};
 
 use super::consul::check::{self as consul_check, ConsulCheck, InvalidConsulChecks, default_check_id};
 use super::consul::definition::ConsulService;
 use crate::checks::service::{Origin, ServiceCheck};
 use crate::checks::settings::{InvalidChecks, service_checks};
-use crate::model::service::{InvalidService, Service, Strictness};
 use crate::support::text::printable;
 
 /// Maximum number of checks of a service. Each one takes a task, and room in the member state.
@@ -198,11 +198,11 @@ fn check_count(count: usize, max: usize) -> Result<usize, InvalidDefinition> {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+    use serfdom_discovery::service::CheckStatus;
 
     use super::*;
     use crate::checks::service::{Kind, OnRegistration};
     use crate::config::consul::json;
-    use crate::model::service::CheckStatus;
 
     fn native(service: Value) -> Result<Definition, InvalidDefinition> {
         Definition::new(Written::Native(serde_json::from_value(service).expect("known keys")), Origin::Client)

@@ -6,6 +6,9 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use serfdom::Serf;
 use serfdom_client::remote::queries::Availability;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::service::CheckResult;
+use serfdom_discovery::service::announcement::Announcement;
 use tokio::sync::Mutex;
 
 use super::local::handle::LocalNode;
@@ -13,9 +16,6 @@ use crate::checks::Check;
 use crate::checks::service::ServiceCheck;
 use crate::config::service::NODE_ID;
 use crate::model::availability::availability_of;
-use crate::model::node::Node;
-use crate::model::service::CheckResult;
-use crate::model::service::announcement::Announcement;
 
 /// Most attempts of the checks of services that one test makes at a time.
 const ATTEMPTS_MAX: usize = 256;

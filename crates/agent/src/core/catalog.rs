@@ -9,6 +9,8 @@ use serfdom::proto::serf::Readiness;
 use serfdom::trust::Right;
 use serfdom::{Condition, Member, Name, Serf};
 use serfdom_client::remote::services::Selection;
+use serfdom_discovery::catalog::{AWAITS_JOIN, AWAITS_SERVICES, Catalog, RoundTrips};
+use serfdom_discovery::locality::Locality;
 use tokio::sync::watch;
 use tokio::task::yield_now;
 
@@ -16,8 +18,6 @@ use self::follower::Follower;
 use self::warnings::Warnings;
 use super::trust::admitted;
 use crate::config::Config;
-use crate::model::catalog::{AWAITS_JOIN, AWAITS_SERVICES, Catalog, RoundTrips};
-use crate::model::locality::Locality;
 use crate::model::view;
 use crate::telemetry::Telemetry;
 use crate::templates::{Cluster, Snapshot};

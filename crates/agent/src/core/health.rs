@@ -3,16 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use serfdom::proto::trees::CollectTree;
-use serfdom::{Member, MemberState, Name, Status};
+use serfdom::{Member, Name, Status};
 use serfdom_client::remote::health::{HealthItem, HealthStatus};
+use serfdom_discovery::health::verdict_of_meta;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::service::announcement::{AnnouncedState, Announcement, is_allowed};
 
 use super::Core;
+use super::trust::with_signed_tags;
 use crate::history::{CheckErrors, History};
-use crate::model::health::verdict_of_meta;
 use crate::model::health_item::health_items;
-use crate::model::node::Node;
-use crate::model::service::announcement::Announcement;
+use crate::model::trust::{announced_state, with_role};
 use crate::support::text::quote;
 
 /// The agent has no checks of a member.
@@ -44,8 +45,8 @@ impl Core {
             }
             return Ok(items(&member, announcement));
         }
-        let state = self.serf.member_states().get(name).ok().flatten().unwrap_or_default();
-        Ok(items(&member, Announcement::decode(&state)))
+        let state = announced_state(&self.serf, &name).unwrap_or_default();
+        Ok(items(&with_signed_tags(&self.serf, &member), state.decode()))
     }
 
     /// Returns a function that lists the failing checks and the drains of the live members, sorted by member. It
@@ -53,20 +54,23 @@ impl Core {
     pub(crate) fn health_problems(&self, errors: CheckErrors) -> impl FnOnce() -> Vec<HealthItem> + use<> {
         let local = self.name().clone();
         let mut own = self.health_of(None, errors).unwrap_or_default();
+        let role = self.own_role();
+        own.retain(|item| item.service.as_ref().is_none_or(|name| is_allowed(name, role.as_ref())));
+
         let members = self.members();
         // Until the node has the states of its cluster, the tags count alone.
-        let states = self.serf.member_states().list().unwrap_or_default();
+        let mut states = BTreeMap::new();
+        for (member, state) in self.serf.member_states().list().unwrap_or_default() {
+            states.extend(with_role(&self.serf, &member.name, state).map(|state| (member.name, state)));
+        }
 
         move || {
-            let states: BTreeMap<&Name, &MemberState> =
-                states.iter().map(|(member, state)| (&member.name, state)).collect_tree();
-
             let mut problems = Vec::new();
             for member in members.iter().filter(|member| member.status == Status::Alive) {
                 let all = if member.name == local {
                     std::mem::take(&mut own)
                 } else {
-                    items_if_affected(member, states.get(&member.name).copied())
+                    items_if_affected(member, states.get(&member.name))
                 };
                 problems.extend(
                     all.into_iter().filter(|item| item.status().is_some_and(HealthStatus::is_problem)),
@@ -78,8 +82,8 @@ impl Core {
 }
 
 /// The items of a member, or none if all is well. That saves decoding the tags of most members.
-fn items_if_affected(member: &Member, state: Option<&MemberState>) -> Vec<HealthItem> {
-    let announcement = state.map(Announcement::decode).unwrap_or_default();
+fn items_if_affected(member: &Member, state: Option<&AnnouncedState>) -> Vec<HealthItem> {
+    let announcement = state.map(AnnouncedState::decode).unwrap_or_default();
 
     let verdict = verdict_of_meta(member) | announcement.verdict();
     if verdict.is_empty() { Vec::new() } else { items(member, announcement) }

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use serfdom_client::remote::wire::{JobChoice, JobRequest};
+use serfdom_discovery::catalog::AWAITS_JOIN;
+use serfdom_discovery::selector::Selector;
 use tokio::time::sleep;
 
 use super::Core;
 use super::queries::majority::{NoMajority, confirm_majority};
-use crate::model::catalog::AWAITS_JOIN;
 use crate::model::handlers::choose;
-use crate::model::selector::Selector;
 
 /// The time between two choices for tokens. A choice can ping the whole cluster, and needs no right to send queries.
 const TOKEN_INTERVAL: Duration = Duration::from_millis(200);

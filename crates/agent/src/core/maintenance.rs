@@ -15,6 +15,8 @@ use serfdom_client::remote::wire::{
     DRAIN_TIMEOUT, MemberDrain, MemberWeight, RESTART_TIMEOUT, RestartRequest, STATUS_TIMEOUT, UNKNOWN_CALL,
     name,
 };
+use serfdom_discovery::health::{DRAINED_TAG, is_drained};
+use serfdom_discovery::service::announcement::DRAIN_REASON_MAX;
 
 use super::Core;
 use super::local::error::{RegistryError, TagsError};
@@ -23,8 +25,6 @@ use super::local::replies::Changed;
 use super::peers::{self, PeerError};
 use super::restart::RestartError;
 use crate::checks::service::public_reason;
-use crate::model::health::{DRAINED_TAG, is_drained};
-use crate::model::service::announcement::DRAIN_REASON_MAX;
 use crate::support::text::{logged_name, lossy};
 
 type Result<T> = std::result::Result<T, MaintenanceError>;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serfdom::proto::serf::is_site_name;
 use serfdom::{Member, Status};
 use serfdom_client::message::Finding;
+use serfdom_discovery::locality::{Locality, SITE_TAG};
 
 use super::PEERS_MAX;
 use super::fault::Fault;
-use crate::model::locality::{Locality, SITE_TAG};
 use crate::support::text::{logged_name, quote};
 
 /// What the member list shows about the sites. It is empty for an agent without a site.
@@ -66,8 +66,9 @@ fn site_of(member: &Member, own: &str) -> Result<String, Fault> {
 
 #[cfg(test)]
 mod tests {
+    use serfdom_discovery::testing::member;
+
     use super::*;
-    use crate::model::testing::member;
 
     /// The members have the form `NAME STATUS KEY=VALUE...`.
     fn report(site: Option<&str>, failover: &[&str], members: &[&str], lost: &[&str]) -> SiteReport {

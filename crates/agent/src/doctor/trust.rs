@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use serfdom::trust::{Right, TrustError, VerifiedMember};
+use serfdom::trust::{TrustError, VerifiedMember};
 use serfdom::{Member, Name, Serf, Status};
+use serfdom_discovery::service::announcement::{AnnouncedState, Problem};
+use serfdom_discovery::service::shell_word;
 
 use super::fault::Fault;
-use crate::model::service::announcement::Announcement;
-use crate::model::service::shell_word;
 use crate::model::trust::{is_finished, key_fingerprints};
 use crate::support::text::{list, logged_name};
 
@@ -65,9 +65,10 @@ fn beyond_role(serf: &Serf, verified: VerifiedMember) -> Option<Fault> {
     let state = serf.member_states().get(member.name).ok().flatten().unwrap_or_default();
 
     let mut flags: Vec<String> = omitted_tags.iter().map(|tag| flag_for_tag(tag)).collect();
-    for service in Announcement::decode(&state).services {
-        if !role.allows(Right::Service, service.name.as_bytes()) {
-            flags.push(format!("-service={}", shell_word(&service.name, "NAME")));
+    // In the audit mode, this is what a node that enforces roles would omit.
+    for problem in AnnouncedState::new(state, Some(role.clone())).problems().into_values() {
+        if let Problem::BeyondRole(service) = problem {
+            flags.push(format!("-service={}", shell_word(&service, "NAME")));
         }
     }
     flags.sort_unstable();

@@ -4,19 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use compact_str::CompactString;
+use serfdom::Name;
 use serfdom::proto::trees::CollectTree;
-use serfdom::{MemberState, Name};
+use serfdom_discovery::service::announcement::{AnnouncedState, Announcement};
+use serfdom_discovery::service::{CheckResult, Service};
 
 use super::entry::{Change, Entry, OF_ALL_SERVICES, Topic, shortened, shortened_error, shortened_reason};
 use super::restored::RestoredServices;
-use crate::model::service::announcement::{Announcement, part_of, service_key};
-use crate::model::service::{CheckResult, Service};
 
 /// The last state of a member that has announced something.
 #[derive(Clone, Default)]
 pub(super) struct Announced {
-    /// It shares its bytes with the node. A decoded copy would take several times their memory.
-    state: MemberState,
+    state: AnnouncedState,
     /// The checks whose latest entry is a failure. `state` lacks that while a check waits for its first result.
     failing: BTreeSet<CheckKey>,
 }
@@ -39,7 +38,7 @@ pub(super) struct Comparison {
 impl Announced {
     /// The checks of the node, and the reason of its drain.
     pub(super) fn of_node(&self) -> Announcement {
-        Announcement::decode_node(&self.state)
+        self.state.decode_node()
     }
 
     /// The argument for [`compare`]. It takes the failing checks along, which may be many.
@@ -54,18 +53,16 @@ pub(super) fn compare(
     node: &Name,
     previous: Option<Announced>,
     restored: &mut RestoredServices,
-    state: MemberState,
+    state: AnnouncedState,
 ) -> Comparison {
     // A join lists all services of a cluster. They have a limit of their own, and so replace no later change.
     let is_first = previous.is_none();
     let Announced { state: previous, mut failing } = previous.unwrap_or_default();
     // The further parts of a new member arrive one by one.
-    let is_in_new_part = |service: &Service| {
-        let number = part_of(&service_key(&service.id));
-        previous.part(number).is_none() && state.part(number).is_some()
-    };
+    let is_in_new_part =
+        |service: &Service| !previous.has_part_of(&service.id) && state.has_part_of(&service.id);
 
-    let [before, after] = Announcement::decode_changes(&previous, &state);
+    let [before, after] = state.decode_changes(&previous);
     let mut removed: BTreeMap<_, _> =
         before.services.iter().map(|service| (&service.id, service)).collect_tree();
 
@@ -92,7 +89,7 @@ pub(super) fn compare(
         entries.push(Entry::of_service(node, service, Change::ServiceDeregistered, Topic::Service));
     }
 
-    let announcement = Announcement::decode_node(&state);
+    let announcement = state.decode_node();
     entries.extend(node_check_entries(node, &announcement, &mut failing));
 
     Comparison { entries, announcement, announced: Announced { state, failing } }

@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
 use serfdom::proto::trees::CollectTree;
 use serfdom::{Cause, Condition, Member, Name, Status, TransitionKind};
+use serfdom_discovery::health::{failing_checks, is_drained};
+use serfdom_discovery::service::Service;
+use serfdom_discovery::service::announcement::DRAIN_REASON_MAX;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::model::health::{failing_checks, is_drained};
-use crate::model::service::Service;
-use crate::model::service::announcement::DRAIN_REASON_MAX;
 use crate::support::text::lossy;
 
 /// Maximum length of a stored name or error, in bytes. Each host name fits. Peers can send names of 16 KiB.

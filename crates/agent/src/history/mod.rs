@@ -27,8 +27,9 @@ use std::time::{Duration, Instant, SystemTime};
 use futures_util::future::OptionFuture;
 use serfdom::proto::serf::Readiness;
 use serfdom::proto::trees::CollectTree;
-use serfdom::{Condition, Member, MemberState, Name, Serf, Status, TransitionObserver};
+use serfdom::{Condition, Member, Name, Serf, Status, TransitionObserver};
 use serfdom_client::message::HistoryResponse;
+use serfdom_discovery::service::announcement::{AnnouncedState, Announcement};
 use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::sleep_until;
@@ -47,7 +48,7 @@ pub(crate) use self::stored::Handover;
 pub(crate) use self::tokens::ServiceAction;
 use self::tokens::TokenRequests;
 use self::writer::Writer;
-use crate::model::service::announcement::Announcement;
+use crate::model::trust::announced_state;
 use crate::support::text::quote;
 
 /// The number of member states that are compared before other tasks run. That takes about a millisecond.
@@ -220,7 +221,7 @@ impl History {
 
     /// Returns whether the member has a state. That disappears when it fails, which is no change of its services.
     fn record_current_state(&self, serf: &Serf, node: &Name) -> bool {
-        let Ok(Some(state)) = serf.member_states().get(node.clone()) else { return false };
+        let Some(state) = announced_state(serf, node) else { return false };
         self.record_state(node, state);
         true
     }
@@ -256,7 +257,7 @@ impl History {
         }
     }
 
-    fn record_state(&self, node: &Name, member_state: MemberState) {
+    fn record_state(&self, node: &Name, member_state: AnnouncedState) {
         let previous = self.state().announced.get_mut(node).map(Announced::take);
         let mut restored = self.state().restored.take_services(node);
         let Comparison { entries, announcement, announced } =

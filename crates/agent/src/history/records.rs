@@ -6,10 +6,10 @@ use chrono::{DateTime, Local, SecondsFormat};
 use serfdom::{Condition, Member, Name};
 use serfdom_client::Text;
 use serfdom_client::message::{HistoryEntry, MemberState};
+use serfdom_discovery::health::{failing_checks, is_drained};
 
 use super::CheckErrors;
 use super::entry::Entry;
-use crate::model::health::{failing_checks, is_drained};
 
 pub(super) fn entry_record(entry: &Entry, errors: CheckErrors) -> HistoryEntry {
     let mut record = HistoryEntry::default();

@@ -1,12 +1,12 @@
 //! Which entries the changes of a node cause, and which of them the limits keep.
 
 use serde_json::{Value, json};
-use serfdom::{Cause, Status, TransitionKind};
+use serfdom::{Cause, MemberState, Status, TransitionKind};
+use serfdom_discovery::testing::member;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
 
 use super::queue::{ENTRIES_MAX, SUBJECT_ENTRIES_MAX};
 use super::*;
-use crate::model::testing::member;
 use crate::support::files::testing::Directory;
 
 /// Records a change. The members have the form `NAME STATUS KEY=VALUE...`.
@@ -199,7 +199,8 @@ fn announce(history: &History, node: &str, records: &[(&str, Value)]) {
         writer.str(format!("serfdom:{key}").as_bytes());
         writer.str(value.to_string().as_bytes());
     }
-    history.record_state(&node.into(), MemberState::from_bytes(&bytes).expect("sorted keys"));
+    let state = MemberState::from_bytes(&bytes).expect("sorted keys");
+    history.record_state(&node.into(), AnnouncedState::new(state, None));
 }
 
 /// The record of the service `web`, with further fields.

@@ -2,10 +2,9 @@
 
 use serfdom_client::remote::health::HealthStatus::{Drained, Failing, Unreachable};
 use serfdom_client::remote::queries::{Availability, Problem};
-
-use super::health::FAILING_TAG;
-use super::node::Node;
-use super::service::{CheckResult, Service};
+use serfdom_discovery::health::FAILING_TAG;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::service::{CheckResult, Service};
 
 pub(crate) fn availability_of(node: &Node) -> Availability {
     let instances = node.services.iter().map(|service| (service.lower_name(), service_problem(service)));
@@ -15,7 +14,7 @@ pub(crate) fn availability_of(node: &Node) -> Availability {
 fn member_problem(node: &Node) -> Option<Problem> {
     // The tag follows the checks with a delay. The member is out of service while either fails.
     let check = node.checks().find(|check| check.is_failing);
-    let status = Problem::first(node.verdict().with(Failing, check.is_some()))?;
+    let status = Problem::first(node.verdict().with(Failing, check.is_some()).into())?;
 
     let reason = match (status, &node.outage, check) {
         (Unreachable, Some(outage), _) => format!("the member is unreachable: {}", outage.reason),
@@ -43,9 +42,9 @@ fn failure(CheckResult { name, error, .. }: &CheckResult) -> String {
 #[cfg(test)]
 mod tests {
     use serfdom::Status;
+    use serfdom_discovery::service::announcement::Announcement;
 
     use super::*;
-    use crate::model::service::announcement::Announcement;
 
     fn member(tags: &[(&str, &str)], services: &[Service]) -> Availability {
         let tags = tags.iter().map(|&(key, value)| (key.into(), value.into())).collect();

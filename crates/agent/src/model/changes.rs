@@ -8,13 +8,13 @@ use std::sync::Arc;
 use serfdom::Name;
 use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::services::{ChangeDocument, InstanceDocument, Selection};
+use serfdom_discovery::catalog::{Catalog, Slot};
+use serfdom_discovery::instance::Instance;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::outages::{Rank, withdrawn};
+use serfdom_discovery::service::Service;
 
-use super::catalog::{Catalog, Slot};
-use super::instance::Instance;
-use super::node::Node;
-use super::outages::{Rank, withdrawn};
 use super::selection::{Errors, document, selected_instances, selects};
-use super::service::Service;
 
 /// The changes from one catalog to the next.
 pub(crate) type Changes = Box<dyn Iterator<Item = ChangeDocument> + Send>;
@@ -216,9 +216,10 @@ impl Key {
 
 #[cfg(test)]
 mod tests {
+    use serfdom_discovery::catalog::Editor;
+    use serfdom_discovery::testing::{locality, node, outages};
+
     use super::*;
-    use crate::model::catalog::Editor;
-    use crate::model::testing::{locality, node, outages};
 
     /// A node whose member is unreachable since this second, if one is given.
     fn member(name: &str, services: &str, unreachable_since: Option<u64>) -> Node {
@@ -304,7 +305,7 @@ mod tests {
 
             for step in 0..3000_u64 {
                 let random = |part: u8, limit: u64| {
-                    crate::model::names::stable_hash(&[&step.to_le_bytes(), &[part]]) % limit
+                    serfdom_discovery::names::stable_hash(&[&step.to_le_bytes(), &[part]]) % limit
                 };
                 let name = format!("n{}", random(0, 7));
                 let since = (random(1, 2) == 0).then(|| random(2, 3));

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use serfdom_client::remote::services::{CheckDocument, InstanceDocument, ServiceDocument};
-
-use super::instance::Instance;
-use super::service::CheckResult;
+use serfdom_discovery::instance::Instance;
+use serfdom_discovery::service::CheckResult;
 
 /// Summarizes instances by their service, sorted by name.
 pub(crate) fn service_documents(instances: &[Instance<'_>]) -> Vec<ServiceDocument> {
@@ -61,4 +60,29 @@ fn check_document(check: CheckResult, scope: &str) -> CheckDocument {
         document.error = Some(error);
     }
     document
+}
+
+#[cfg(test)]
+mod tests {
+    use serfdom_discovery::testing::catalog_with_outages;
+
+    use super::*;
+
+    #[test]
+    fn guard_applies_to_each_service_by_itself() {
+        let members = ["a 10.0.0.1 alive | web 80 tag=v1", "b 10.0.0.2 alive | db 1 | Web 80 tag=v2"];
+        let catalog = catalog_with_outages(&members, &["b 1 silent"]);
+        let instances = catalog.instances(|_, _| true);
+
+        let documents = instances.iter().map(instance_document);
+        let states: Vec<_> =
+            documents.map(|it| format!("{} {} {}", it.id, it.status, it.available)).collect();
+        assert_eq!(states, ["web passing true", "db unreachable true", "Web unreachable false"]);
+
+        let summaries = service_documents(&instances).into_iter();
+        let counts: Vec<_> = summaries
+            .map(|it| format!("{} {}/{} {:?}", it.name, it.available, it.instances, it.tags))
+            .collect();
+        assert_eq!(counts, ["db 1/1 {}", r#"web 1/2 {"v1", "v2"}"#]);
+    }
 }

@@ -7,11 +7,11 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use serfdom::{Event, MemberEvent, Name, Tags};
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::names::stable_hash;
+use serfdom_discovery::selector::Selector;
 
-use super::catalog::Catalog;
 use super::events::{EventFilter, KINDS, VALUES_KIND};
-use super::names::stable_hash;
-use super::selector::Selector;
 use crate::support::text::nearest;
 
 /// An item of `event_handlers`, as written.
@@ -268,9 +268,9 @@ fn rank<'a>(name: &'a str, key: &[u8]) -> (u64, &'a str) {
 mod tests {
     use serde_json::json;
     use serfdom::MemberEventKind;
+    use serfdom_discovery::testing::member;
 
     use super::*;
-    use crate::model::testing::member;
 
     #[test]
     fn invalid_handler_error_has_a_hint() {

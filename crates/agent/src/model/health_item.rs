@@ -1,10 +1,10 @@
 //! The checks and drains of members and of their services, as one flat list for the command line.
 
+use serfdom_client::remote::health::HealthItem;
 use serfdom_client::remote::health::HealthStatus::{self, Drained, Failing, Passing};
-use serfdom_client::remote::health::{HealthItem, Verdict};
-
-use super::node::Node;
-use super::service::{CheckResult, Service};
+use serfdom_discovery::health::Verdict;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::service::{CheckResult, Service};
 
 /// The items of a node, and then those of each service. A drain precedes the checks.
 pub(crate) fn health_items(node: &Node, addr: String) -> Vec<HealthItem> {

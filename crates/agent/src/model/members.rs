@@ -6,9 +6,9 @@ use serde::Serialize;
 use serfdom::proto::trees::CollectTree;
 use serfdom_client::message::Member;
 use serfdom_client::remote::members::{address, host_and_port};
+use serfdom_discovery::tags;
 use utoipa::ToSchema;
 
-use super::tags;
 use crate::support::text::lossy;
 
 /// A member. Invalid UTF-8 in names and tags is replaced by U+FFFD.

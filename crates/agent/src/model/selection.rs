@@ -4,13 +4,13 @@ use std::collections::{BTreeSet, HashSet};
 
 use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::services::{GroupDocument, InstanceDocument, Selection, ServiceDocument};
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::instance::Instance;
+use serfdom_discovery::locality::Locality;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::service::Service;
 
-use super::catalog::Catalog;
 use super::document::{instance_document, service_documents};
-use super::instance::Instance;
-use super::locality::Locality;
-use super::node::Node;
-use super::service::Service;
 use crate::support::text::{logged_name, nearest};
 
 /// Whether documents have the errors of checks, which can contain the output of commands.

@@ -1,8 +1,21 @@
-//! The unfinished work of admins, which both `serf trust` and the doctor report.
+//! What several readers need to know about roles: the limits of a member, and the unfinished work of admins.
 
 use serfdom::proto::serf::trust::Intent;
 use serfdom::trust::{self, key_fingerprint};
-use serfdom::{Name, Serf, Status};
+use serfdom::{MemberState, Name, Serf, Status};
+use serfdom_discovery::service::announcement::AnnouncedState;
+
+/// The state of a member with the role that this node holds it to. `None` if the member is not admitted.
+pub(crate) fn with_role(serf: &Serf, member: &Name, state: MemberState) -> Option<AnnouncedState> {
+    let trust = serf.trust();
+    let role = if trust.is_enforcing() { Some(trust.member(member)?.ok()?.role) } else { None };
+    Some(AnnouncedState::new(state, role))
+}
+
+/// What a live member announces. `None` if it is not admitted, or this node has not caught up.
+pub(crate) fn announced_state(serf: &Serf, member: &Name) -> Option<AnnouncedState> {
+    with_role(serf, member, serf.member_states().get(member.clone()).ok()??)
+}
 
 /// The keys of this node. An exposed key stays among them if a rotation has replaced it without knowing of the
 /// revocation, because the revoked machine may have received its successor.

@@ -1,6 +1,6 @@
 //! The public form of the catalog, for templates and for commands that receive members over RPC.
 //!
-//! These structs are exhaustive, so they get no new field. Additions go into [`super::node::Node`].
+//! These structs are exhaustive, so they get no new field. Additions go into [`Node`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,13 +9,11 @@ use serde::{Deserialize, Serialize};
 use serfdom::Status;
 use serfdom::proto::trees::CollectTree;
 use serfdom_client::message::{Member, parse_status};
-use serfdom_client::remote::health::Verdict;
-
-use super::health::verdict_of_tags;
-use super::names::{Candidate, hostname_of, make_unique};
-use super::node::Node;
-use super::selector::Selector;
-use super::{catalog, tags};
+use serfdom_discovery::health::{Verdict, verdict_of_tags};
+use serfdom_discovery::names::{Candidate, hostname_of, make_unique};
+use serfdom_discovery::node::Node;
+use serfdom_discovery::selector::Selector;
+use serfdom_discovery::{catalog, tags};
 
 /// The members of a cluster at one time.
 ///
@@ -139,5 +137,22 @@ impl Entry {
     /// `None` if both tags are missing, or if the value is not a port.
     pub fn port(&self, service: &str) -> Option<u16> {
         tags::port(self.tags.iter().map(|(key, value)| (key.as_str(), value.as_str())), service)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serfdom_discovery::testing::node;
+
+    use super::Entry;
+
+    #[test]
+    fn entry_is_available_exactly_when_its_node_is() {
+        let alive =
+            ["alive", "alive failing=", "alive drained=false", "alive failing=web", "alive drained=true"];
+        for state in alive.into_iter().chain(["leaving", "left", "failed"]) {
+            let node = node(&format!("a 10.0.0.1 {state}"));
+            assert_eq!(Entry::of_node(&node).is_available(), node.is_available(), "{state}");
+        }
     }
 }

@@ -9,12 +9,12 @@ use serfdom_client::remote::values::{self, Change};
 use serfdom_client::remote::wire::{UNKNOWN_CALL, name};
 use serfdom_client::remote::{CallError, call};
 use serfdom_client::{Client, Error};
+use serfdom_discovery::locality::Locality;
 use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::model::confirmation::UNCONFIRMED_KEY;
-use crate::model::locality::Locality;
 use crate::support::text::printable;
 use crate::templates::{SharedState, Template, Texts};
 

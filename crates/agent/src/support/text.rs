@@ -3,14 +3,8 @@
 use std::fmt::Display;
 
 use serfdom::proto::serf::USER_EVENT_MAX;
-pub(crate) use serfdom::text::{logged_name, printable, quote};
-use serfdom_client::Text;
 pub(crate) use serfdom_client::os_error;
-
-/// Converts bytes to text. As in Go and in RPC clients, each byte of invalid UTF-8 becomes U+FFFD.
-pub(crate) fn lossy(bytes: &[u8]) -> String {
-    Text::from(bytes).to_string()
-}
+pub(crate) use serfdom_proto::text::{logged_name, lossy, printable, quote};
 
 /// Formats the payload of an event or query for the log. A client can send a longer payload than the node
 /// accepts, so it is cut before it is escaped.

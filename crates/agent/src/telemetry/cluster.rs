@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use serfdom::proto::serf::Readiness;
 use serfdom::{Member, Serf, Status};
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::instance::Instance;
+use serfdom_discovery::names::stable_hash;
 
-use crate::model::catalog::Catalog;
 use crate::model::document::service_documents;
-use crate::model::instance::Instance;
-use crate::model::names::stable_hash;
 
 /// Maximum number of services with series, apart from those of the local node. Peers choose the names, and Prometheus
 /// stores each of them for each agent.
@@ -131,8 +131,9 @@ fn services_digest(instances: &[Instance<'_>]) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use serfdom_discovery::testing::{catalog, member};
+
     use super::*;
-    use crate::model::testing::{catalog, member};
 
     fn view(nodes: &[&str], previous: ClusterView, now: Instant) -> ClusterView {
         let mut view = ClusterView::default();

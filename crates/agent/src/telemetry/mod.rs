@@ -16,13 +16,14 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use serfdom::proto::swim::Histogram;
 use serfdom::{MetricsSnapshot, Name, Stats};
-use tokio::{runtime::Handle, sync::watch};
+use serfdom_discovery::catalog::Catalog;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
 
 use self::cluster::{ClusterView, ServiceCount};
 use self::collector::Collector;
 pub(crate) use self::collector::Collectors;
 use self::incidents::{Incident, Incidents};
-use crate::model::catalog::Catalog;
 
 /// Maximum number of names of events for which there are separate metrics, and of names of queries and scripts.
 /// Peers choose these names, and collectors keep a file for each. Further names count as [`OTHER`].

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use serfdom_discovery::testing::node;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::{TcpListener, UdpSocket};
 
 use super::*;
-use crate::model::testing::node;
 
 /// A time at the start of an interval.
 const START: Duration = Duration::from_secs(1_800_000_000);

@@ -4,12 +4,12 @@ use minijinja::ErrorKind::InvalidOperation;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, Output, State, UndefinedBehavior, Value};
 use serde::{Deserialize, Serialize};
+use serfdom_discovery::tags::has_control_character;
 
 use super::errors::describe;
 use super::filters;
 use super::functions::{Ask, Input, context};
 use super::limits::{LimitedOutput, OUTPUT_MAX, RECURSION_MAX};
-use crate::model::tags::has_control_character;
 use crate::support::files;
 use crate::support::text::logged_name;
 

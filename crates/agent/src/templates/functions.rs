@@ -9,13 +9,13 @@ use minijinja::value::{Kwargs, Rest, ValueKind, ValueOrKwargs};
 use minijinja::{Error, State, Value};
 use serde::{Deserialize, Serialize};
 use serfdom::proto::trees::CollectTree;
+use serfdom_discovery::catalog::{RoundTrips, round_trip};
+use serfdom_discovery::locality::{Group, Locality};
+use serfdom_discovery::outages::withdrawn;
+use serfdom_discovery::selector::Selector;
 
 use super::objects::{Instance, Member, is_on_a_member, placement, round_trip_to};
 use super::query::{MemberRow, Query, Row, Text};
-use crate::model::catalog::{RoundTrips, round_trip};
-use crate::model::locality::{Group, Locality};
-use crate::model::outages::withdrawn;
-use crate::model::selector::Selector;
 use crate::support::text::logged_name;
 
 /// Answers a query, or returns the reason why the template cannot be rendered now.

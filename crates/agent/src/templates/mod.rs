@@ -27,6 +27,10 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
+use serfdom_discovery::catalog::{AWAITS_JOIN, RoundTrips};
+use serfdom_discovery::names::validate_name;
+use serfdom_discovery::selector::Selector;
+use serfdom_discovery::service::SERVICE_TAG;
 use tokio::task::spawn_blocking;
 
 pub(crate) use self::access::{WRITE_REMEDY, access_problem};
@@ -38,15 +42,10 @@ pub(crate) use self::snapshot::{Texts, list_announcements};
 use self::target::Candidate;
 pub(crate) use self::usage::Usage;
 pub use self::worker::enable_workers;
-use crate::model::catalog::{AWAITS_JOIN, RoundTrips};
-use crate::model::names::validate_name;
 use crate::model::outages::Outages;
-use crate::model::selector::Selector;
-use crate::model::service::SERVICE_TAG;
 use crate::model::view::Catalog;
-use crate::support::duration_text;
 use crate::support::files::FileError;
-use crate::support::shell;
+use crate::support::{duration_text, shell};
 
 /// The default of [`TemplateSettings::wait`].
 const WAIT_DEFAULT: Duration = Duration::from_millis(500);

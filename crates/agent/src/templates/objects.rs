@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use minijinja::Value;
 use minijinja::value::{Enumerator, Object};
+use serfdom_discovery::locality::{Group, Locality, SITE_TAG, ZONE_TAG};
+use serfdom_discovery::outages::Outage;
+use serfdom_discovery::service::Service;
+use serfdom_discovery::tags::parse_port;
 
 use super::query::{InstanceRow, MemberRow};
-use crate::model::locality::{Group, Locality, SITE_TAG, ZONE_TAG};
-use crate::model::outages::Outage;
-use crate::model::service::Service;
-use crate::model::tags::parse_port;
 use crate::model::view::Entry;
 use crate::support::text::printable;
 use crate::support::time_text::rfc3339;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use serfdom_discovery::instance::Instance;
+use serfdom_discovery::names::may_be_derived;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::outages::Outage;
+use serfdom_discovery::service::Service;
 
-use crate::model::instance::Instance;
-use crate::model::names::may_be_derived;
-use crate::model::node::Node;
-use crate::model::outages::Outage;
-use crate::model::service::Service;
 use crate::model::view::Entry;
 
 /// A shared value. `None` if it is not UTF-8.

@@ -6,17 +6,18 @@ use std::sync::Arc;
 use serfdom::proto::serf::Readiness;
 use serfdom::proto::trees::CollectTree;
 use serfdom::{Serf, SharedValue};
+use serfdom_discovery::catalog::{AWAITS_SERVICES, Catalog};
+use serfdom_discovery::locality::{Locality, SITE_TAG, ZONE_TAG};
+use serfdom_discovery::node::Node;
+use serfdom_discovery::outages::withdrawn;
+use serfdom_discovery::selector::Selector;
+use serfdom_discovery::service::SERVICE_TAG;
+use serfdom_discovery::service::announcement::Announcement;
 
 use super::query::{InstanceRow, MemberRow, Query, Row, Text, is_named, is_usable};
 use super::usage::{Rendering, Usage};
-use crate::model::catalog::{AWAITS_SERVICES, Catalog};
 use crate::model::confirmation::Unconfirmed;
-use crate::model::locality::{Locality, SITE_TAG, ZONE_TAG};
-use crate::model::node::Node;
-use crate::model::outages::{Outages, withdrawn};
-use crate::model::selector::Selector;
-use crate::model::service::SERVICE_TAG;
-use crate::model::service::announcement::Announcement;
+use crate::model::outages::Outages;
 use crate::model::view::{self, Entry};
 
 /// Members, services and shared values at one time. [`Cluster::snapshot`](super::Cluster::snapshot) returns it.
@@ -141,7 +142,7 @@ impl Snapshot {
         });
 
         let instances =
-            self.catalog.instances(|node, service| service.has_name(&name) && others.selects(node));
+            self.catalog.instances(|node, service| service.has_name(&name) && node.matches(&others));
         let has_no_instance = |node: &&Node| !node.services.iter().any(|service| service.has_name(&name));
         let members: Vec<_> = self.catalog.available(selector).filter(has_no_instance).collect();
         let withdrawn = withdrawn(members.iter().map(|node| (&node.name, node.rank())));
@@ -181,7 +182,7 @@ impl Snapshot {
                 let instances = self.catalog.instances(|node, service| {
                     name.as_ref().is_none_or(|name| is_named(service, name))
                         && tag.as_ref().is_none_or(|tag| service.has_tag(tag))
-                        && members.selects(node)
+                        && node.matches(&members)
                 });
                 for instance in instances.iter().filter(|instance| !only_available || is_usable(instance)) {
                     send(Row::Instance(Box::new(InstanceRow::of(instance))));

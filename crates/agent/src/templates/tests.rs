@@ -7,11 +7,11 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use serfdom_discovery::testing;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::model::testing;
 use crate::support::files::testing::Directory;
 
 const NAMES: &str = "{% for m in members(role='web') %}{{ m.name }}{% endfor %}";
@@ -351,7 +351,7 @@ struct Outage(watch::Sender<(Outages, u64)>);
 
 impl Outage {
     fn of(unreachable: &[&str]) -> Self {
-        Self(watch::Sender::new((testing::outages(unreachable), 0)))
+        Self(watch::Sender::new((Outages { by_name: testing::outages(unreachable) }, 0)))
     }
 }
 
@@ -414,7 +414,7 @@ async fn updates_during_a_short_outage(settings: Value) -> Vec<(u128, String)> {
     let change = async {
         for (pause, unreachable, changes) in [(3000, &["b 1 silent"][..], 1), (100, &[], 2)] {
             sleep(Duration::from_millis(pause)).await;
-            cluster.0.send_replace((testing::outages(unreachable), changes));
+            cluster.0.send_replace((Outages { by_name: testing::outages(unreachable) }, changes));
             changed.send_replace(());
         }
         sleep(Duration::from_secs(6)).await;

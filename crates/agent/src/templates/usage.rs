@@ -1,13 +1,15 @@
 //! What templates have used of their cluster. Other changes then neither cause nor delay an update.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::instance::Instance;
+use serfdom_discovery::node::Node;
+
 use super::query::{InstanceRow, MemberRow, Query, is_named};
-use crate::model::catalog::Catalog;
-use crate::model::instance::Instance;
-use crate::model::node::Node;
 
 /// Most queries that are kept. A template that computes more keys counts as using everything.
 const QUERIES_MAX: usize = 1024;

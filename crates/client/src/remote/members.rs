@@ -2,16 +2,11 @@
 
 use std::net::SocketAddr;
 
+#[doc(inline)]
+pub use serfdom_discovery::health::{DRAINED, DRAINED_TAG, FAILING_TAG};
 use serfdom_proto::swim::Host;
 
 use crate::message::Member;
-
-/// The tag with the names of a member's failing checks, separated by commas. It is absent while all checks pass.
-pub const FAILING_TAG: &str = "failing";
-/// The tag that is `true` while a member is drained.
-pub const DRAINED_TAG: &str = "drained";
-/// The value of [`DRAINED_TAG`] that takes a member out of service.
-pub const DRAINED: &str = "true";
 
 /// The value of [`FAILING_TAG`]. Empty if the member does not have it.
 pub(super) fn failing_checks(member: &Member) -> String {

@@ -4,13 +4,14 @@
 //! and quotes. It also escapes text for output.
 
 mod encoding;
-mod escape;
 #[cfg(feature = "config")]
 pub mod json;
 pub mod variable;
 
+#[doc(inline)]
+pub use serfdom_proto::text::{logged_name, printable, quote};
+
 pub use self::encoding::{Decoded, Encoding, decode};
-pub use self::escape::{logged_name, printable, quote};
 
 /// Opening quotes with their closing ones.
 const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’'), ('„', '“')];

@@ -5,13 +5,13 @@ use axum::routing::get;
 use serde::Serialize;
 use serde_json::json;
 use serfdom::{Member, Tags};
+use serfdom_discovery::tags;
 
 use super::error::{ApiResult, server_error};
 use super::filter::{Filter, shapes};
 use super::objects::node_id;
 use super::request::{Context, invalid};
 use super::{coordinate, host, status};
-use crate::model::tags;
 use crate::support::text::lossy;
 
 /// The version of Consul that the agent reports. Nomad places services only on nodes with at least this one.

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serfdom::proto::trees::CollectTree;
+use serfdom_discovery::instance::Instance;
+use serfdom_discovery::node::Node;
 
 use super::answer::Answer;
 use super::error::ApiResult;
 use super::filter::{Filter, shapes};
 use super::objects::{FlatEntry, NodeObject, ServiceObject};
 use super::selection::View;
-use crate::model::instance::Instance;
-use crate::model::node::Node;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]

@@ -3,11 +3,11 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 use serfdom::Coordinate;
+use serfdom_discovery::node::Node;
 
 use super::answer::Answer;
 use super::datacenter::{self, Datacenter};
 use super::selection::View;
-use crate::model::node::Node;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]

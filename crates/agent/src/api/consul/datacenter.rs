@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use serfdom::Status;
 use serfdom::proto::trees::CollectTree;
-
-use crate::model::catalog::Catalog;
-use crate::model::node::Node;
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::node::Node;
 
 /// The members that one request reads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -79,9 +78,10 @@ pub(super) fn names(own: &Datacenter, catalog: &Catalog) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use serfdom_discovery::locality::Locality;
+    use serfdom_discovery::testing::catalog;
+
     use super::*;
-    use crate::model::locality::Locality;
-    use crate::model::testing::catalog;
 
     /// A cluster as an agent in this site sees it.
     fn cluster(site: Option<&str>) -> Arc<Catalog> {

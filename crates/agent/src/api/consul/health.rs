@@ -8,6 +8,10 @@ use std::collections::HashMap;
 use serde::Serialize;
 use serfdom::Name;
 use serfdom_client::remote::health::HealthStatus::{Drained, Failed, Failing, Leaving, Left, Unreachable};
+use serfdom_discovery::instance::Instance;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::outages::withdrawn;
+use serfdom_discovery::service::Service;
 
 use super::answer::Answer;
 use super::catalog::definitions;
@@ -16,11 +20,7 @@ use super::filter::shapes;
 use super::objects::{CheckObject, NodeObject, ServiceObject, node_checks, service_checks};
 use super::selection::View;
 use crate::config::consul::status::ConsulStatus::{self, Critical, Passing};
-use crate::model::instance::Instance;
-use crate::model::node::Node;
-use crate::model::outages::withdrawn;
 use crate::model::selection::Errors;
-use crate::model::service::Service;
 
 /// An instance with its node and all its checks.
 #[derive(Serialize)]

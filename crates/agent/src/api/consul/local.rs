@@ -10,6 +10,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use serde::Serialize;
 use serfdom::proto::trees::CollectTree;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::service::Service;
 
 use super::blocking::{OpenQuery, wait};
 use super::error::{ApiResult, not_found, server_error};
@@ -18,8 +20,6 @@ use super::objects::{CheckObject, ServiceObject, node_checks, service_checks};
 use super::request::Context;
 use crate::config::consul::status::ConsulStatus;
 use crate::core::local::error::RegistryError;
-use crate::model::node::Node;
-use crate::model::service::Service;
 
 pub(super) fn routes() -> Router {
     Router::new()

@@ -10,15 +10,15 @@ use serde::{Serialize, Serializer};
 use serfdom::Name;
 use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::health::HealthStatus::Drained;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::service::details::{NamedPort, ServiceLocality};
+use serfdom_discovery::service::{CheckResult, Service};
+use serfdom_discovery::text_map::TextMap;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::config::consul::check::default_check_id;
 use crate::config::consul::status::ConsulStatus;
-use crate::model::node::Node;
 use crate::model::selection::Errors;
-use crate::model::service::details::{NamedPort, ServiceLocality};
-use crate::model::service::{CheckResult, Service};
-use crate::model::text_map::TextMap;
 
 /// The ID of the check that stands for the drain of a node.
 pub(super) const NODE_MAINTENANCE: &str = "_node_maintenance";

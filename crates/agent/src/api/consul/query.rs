@@ -8,6 +8,10 @@ use axum::Router;
 use axum::extract::Path;
 use axum::routing::get;
 use serde::Serialize;
+use serfdom_discovery::instance::Instance;
+use serfdom_discovery::locality::{Group, Locality};
+use serfdom_discovery::node::Node;
+use serfdom_discovery::service::Service;
 
 use super::blocking::{Source, indexed};
 use super::datacenter;
@@ -16,10 +20,6 @@ use super::health::Entry;
 use super::request::{Context, invalid};
 use super::selection::{Options, View};
 use super::source::Members;
-use crate::model::instance::Instance;
-use crate::model::locality::{Group, Locality};
-use crate::model::node::Node;
-use crate::model::service::Service;
 
 /// The index of each result, as in Consul.
 const INDEX: u64 = 1;
@@ -108,8 +108,9 @@ fn limit(cx: &Context) -> ApiResult<usize> {
 
 #[cfg(test)]
 mod tests {
+    use serfdom_discovery::testing::node;
+
     use super::*;
-    use crate::model::testing::node;
 
     #[test]
     fn failovers_count_the_steps_to_a_site() {

@@ -8,6 +8,8 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Deserializer, Value};
 use serfdom::Tags;
+use serfdom_discovery::health::DRAINED_TAG;
+use serfdom_discovery::service::CheckStatus;
 
 use super::error::{ApiError, ApiResult, bad_request, forbidden, not_found, server_error};
 use super::objects::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
@@ -21,8 +23,6 @@ use crate::core::local::error::{InvalidChange, RegistryError};
 use crate::core::local::services::Services;
 use crate::core::reload::ReloadFailure;
 use crate::history::ServiceAction;
-use crate::model::health::DRAINED_TAG;
-use crate::model::service::CheckStatus;
 use crate::model::tokens::Need;
 use crate::support::text::printable;
 

@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serfdom::{Coordinate, Name, Serf, Status};
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::instance::Instance;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::service::Service;
 
 use super::answer::Answer;
 use super::datacenter::Datacenter;
@@ -13,11 +17,7 @@ use super::filter::Filter;
 use super::filter::shapes::Shape;
 use super::objects::node_id;
 use super::request::Context;
-use crate::model::catalog::Catalog;
-use crate::model::instance::Instance;
-use crate::model::node::Node;
 use crate::model::selection::Errors;
-use crate::model::service::Service;
 
 /// What a result depends on, besides its path and the catalog.
 #[derive(PartialEq, Eq, Hash)]

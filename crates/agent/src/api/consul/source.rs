@@ -8,6 +8,9 @@ use axum::extract::Path;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use serfdom::Serf;
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::service::Service;
 use tokio::task::spawn_blocking;
 
 use super::answer::Indexed;
@@ -21,9 +24,6 @@ use super::selection::{Options, View, missing_argument};
 use super::{catalog, consistency, coordinate, datacenter, health};
 use crate::core::Core;
 use crate::core::catalog::Incomplete;
-use crate::model::catalog::Catalog;
-use crate::model::node::Node;
-use crate::model::service::Service;
 
 pub(super) fn catalog_routes() -> Router {
     let service = async |cx: Context, Path(name): Path<String>| {

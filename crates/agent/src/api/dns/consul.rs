@@ -4,12 +4,12 @@ use std::net::IpAddr;
 
 use domain::base::iana::OptRcode;
 use serfdom::Status;
+use serfdom_discovery::node::Node;
 
 use super::host::{ADDRESS_LABEL, Host, Naming};
 use super::index::HostId;
 use super::lookup::{Lookup, Order, find_node, lookup};
 use super::zone::{ConsulDomain, NAME_SERVER, Zone};
-use crate::model::node::Node;
 
 /// Finds a name like [`lookup`], and Consul's names too if the zone has them. The native domain may be `consul`, or lie
 /// below it. Consul's names then come first, and the native names fill the rest.

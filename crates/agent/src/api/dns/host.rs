@@ -4,10 +4,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use domain::base::Name;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::service::Service;
 
 use super::index::HostId;
-use crate::model::node::Node;
-use crate::model::service::Service;
 
 /// The label below the domain for the instances that have an address of their own.
 pub(super) const ADDRESS_LABEL: &str = "addr";

@@ -6,13 +6,13 @@ use std::net::IpAddr;
 use domain::base::Name;
 use domain::base::iana::OptRcode;
 use serfdom::proto::trees::CollectTree;
+use serfdom_discovery::locality::Group;
+use serfdom_discovery::names::is_label;
+use serfdom_discovery::service::SERVICE_TAG;
 
 use super::host::{ADDRESS_LABEL, Naming, address_label};
 use super::index::{HostId, intersect};
 use super::zone::{LOCAL, NAME_SERVER, Zone};
-use crate::model::locality::Group;
-use crate::model::names::is_label;
-use crate::model::service::SERVICE_TAG;
 
 /// What a name stands for.
 pub(super) enum Lookup<'a> {

@@ -25,6 +25,7 @@ use std::time::{Duration, Instant};
 
 use domain::base::iana::Rcode;
 use domain::base::{Header, Name};
+use serfdom_discovery::catalog;
 use serfdom_proto::swim::Rng;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -41,7 +42,6 @@ use super::connection_limit::{Limits, Slot};
 use super::listen_error::ListenError;
 use super::server::{Accepted, ERROR_PAUSE, Protocol, Server, listen};
 use crate::core::Core;
-use crate::model::catalog;
 use crate::support::kept_sockets::{self, KeptSockets};
 use crate::support::logging::log_limiter::LogLimiter;
 use crate::support::platform::concerns_one_datagram;

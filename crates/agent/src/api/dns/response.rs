@@ -9,6 +9,7 @@ use domain::base::record::ComposeRecord;
 use domain::base::{Header, Message, MessageBuilder, Name, ParsedName, Question, Rtype, ToName, Ttl};
 use domain::rdata::{Cname, Ns, Ptr, Soa, Srv, Txt};
 use foldhash::fast::RandomState;
+use serfdom_discovery::catalog::Slot;
 use serfdom_proto::swim::Rng;
 
 use super::alias::{Aliases, Outside, Place};
@@ -23,7 +24,6 @@ use super::wire::{
     text_labels,
 };
 use super::zone::{Domain, Family, Zone};
-use crate::model::catalog::Slot;
 
 /// Size of a UDP response that every client accepts, in bytes (RFC 1035, section 4.2.1).
 const UDP_MIN: usize = 512;

@@ -11,11 +11,11 @@ use std::net::Ipv4Addr;
 use domain::base::iana::OptRcode;
 use domain::base::{Message, MessageBuilder, RecordSection};
 use domain::rdata::AllRecordData;
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::testing::{catalog, catalog_with_outages, member};
 
 use super::lookup::lookup;
 use super::*;
-use crate::model::catalog::Catalog;
-use crate::model::testing::{catalog, catalog_with_outages, member};
 
 const UDP: Transport = Transport::Udp(usize::MAX);
 const SERVER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 53));

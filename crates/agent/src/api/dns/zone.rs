@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use domain::base::{Name, Rtype};
+use serfdom_discovery::catalog::{Catalog, RoundTrips, Slot, round_trip};
+use serfdom_discovery::instance::current_weight;
+use serfdom_discovery::locality::Group;
+use serfdom_discovery::node::{Node, is_unchanged};
+use serfdom_discovery::outages::withdrawn;
+use serfdom_discovery::service::{SERVICE_TAG, Service, WEIGHT_DEFAULT};
 
 use super::host::{ADDRESS_LABEL, Host, Names, Port, address_label, instance_addresses};
 use super::index::{Edit, HostId, HostList, Index, PairIndex};
-use crate::model::catalog::{Catalog, RoundTrips, Slot, round_trip};
-use crate::model::instance::current_weight;
-use crate::model::locality::Group;
-use crate::model::node::{Node, is_unchanged};
-use crate::model::outages::withdrawn;
-use crate::model::service::{SERVICE_TAG, Service, WEIGHT_DEFAULT};
 
 /// The label of the name server below the domain.
 pub(super) const NAME_SERVER: &str = "ns";

@@ -5,14 +5,20 @@
 
 use std::collections::BTreeMap;
 
+use axum::body::Bytes;
+use axum::extract::Path;
+use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::{get, put};
-use axum::{Json, Router, body::Bytes, extract::Path, http::StatusCode};
+use axum::{Json, Router};
 use axum_extra::extract::Query;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serfdom::Tags;
-use serfdom::text::{self, Decoded, json::describe};
+use serfdom::text::json::describe;
+use serfdom::text::{self, Decoded};
+use serfdom_discovery::health::{DRAINED, DRAINED_TAG};
+use serfdom_discovery::tags;
 use utoipa::{IntoParams, ToSchema};
 
 use super::connection::Context;
@@ -24,8 +30,6 @@ use crate::core::Core;
 use crate::core::local::error::{RegistryError, TagsError};
 use crate::core::local::replies::Changed;
 use crate::history::ServiceAction;
-use crate::model::health::{DRAINED, DRAINED_TAG};
-use crate::model::tags;
 use crate::support::text::logged_name;
 
 pub(super) fn routes() -> Router {

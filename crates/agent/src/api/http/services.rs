@@ -4,14 +4,18 @@ use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Json;
+use axum::extract::Path;
+use axum::http::StatusCode;
 use axum::response::sse;
-use axum::{Json, extract::Path, http::StatusCode};
 use axum_extra::extract::Query;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use serde::Deserialize;
 use serfdom_client::remote::services::{ChangeDocument, InstanceDocument, Selection, ServiceDocument};
-use tokio::task::{coop::consume_budget, spawn_blocking};
+use serfdom_discovery::catalog::Catalog;
+use tokio::task::coop::consume_budget;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use utoipa::IntoParams;
 
@@ -22,7 +26,6 @@ use super::events::{event_stream, probed, server_sent};
 use super::parameters::{not_empty, switch};
 use crate::api::connection_limit::Resource;
 use crate::core::catalog::{Incomplete, LiveCatalog};
-use crate::model::catalog::Catalog;
 use crate::model::changes::{ChangeTracker, Changes};
 use crate::model::selection::{Errors, require_known, selected_instances, selected_services};
 

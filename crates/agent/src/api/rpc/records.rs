@@ -106,11 +106,11 @@ pub(super) fn payload_record(payload: &[u8]) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use serfdom::Address;
+    use serfdom_discovery::catalog::Catalog;
+    use serfdom_discovery::testing::member;
 
     use super::*;
-    use crate::model::catalog::Catalog;
     use crate::model::members::MemberDocument;
-    use crate::model::testing::member;
     use crate::model::view;
 
     /// Commands convert the records that they receive, and the agent converts its own members.

@@ -9,6 +9,8 @@ use hyper::Method;
 use hyper::header::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
+use serfdom_discovery::service::ID_MAX;
+use serfdom_discovery::service::details::CheckDetails;
 
 use super::status::ConsulStatus;
 use crate::checks::dialect::Dialect;
@@ -20,8 +22,6 @@ use crate::checks::service::{Kind, OnRegistration, Origin, ServiceCheck, TARGET_
 use crate::checks::tls::{Tls, Trust};
 use crate::checks::url::Url;
 use crate::checks::{Check, EVERY_MIN, Test};
-use crate::model::service::ID_MAX;
-use crate::model::service::details::CheckDetails;
 use crate::support::duration_text::{self, is_unset};
 use crate::support::text::logged_name;
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
+use serfdom_discovery::service::Service;
+use serfdom_discovery::service::details::{Details, NamedPort, ServiceLocality, TaggedAddress};
 
 use super::check::ConsulCheck;
-use crate::model::service::Service;
-use crate::model::service::details::{Details, NamedPort, ServiceLocality, TaggedAddress};
 
 /// A service as written, with the defaults of its ID and weights.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]

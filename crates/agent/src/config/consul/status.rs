@@ -1,8 +1,7 @@
 //! Consul's words for the status of a check.
 
 use serde::{Deserialize, Serialize};
-
-use crate::model::service::CheckStatus;
+use serfdom_discovery::service::CheckStatus;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use serfdom_client::{Address, AddressError, PathError};
+use serfdom_discovery::names::{LABEL_MAX, is_hostname};
 
 use super::files::validate_directory;
 use crate::config::address::{self, HostNames, UNSPECIFIED};
@@ -12,7 +13,6 @@ use crate::config::collector::Collector;
 use crate::config::diagnostic::{Kind, listener_name};
 use crate::config::evaluated::RpcAddress;
 use crate::config::settings::Settings;
-use crate::model::names::{LABEL_MAX, is_hostname};
 use crate::support::platform::socket;
 use crate::support::text::os_error;
 

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 
 use serfdom::proto::trees::CollectTree;
 use serfdom_client::AddressError;
+use serfdom_discovery::names::mdns_service_name;
 
 use crate::config::address::{self, HostNames, UNSPECIFIED};
 use crate::config::collector::Collector;
 use crate::config::diagnostic::Kind;
 use crate::config::interface::{self, Interface};
 use crate::config::settings::Settings;
-use crate::model::names::mdns_service_name;
 use crate::support::text::list;
 
 /// The interface to bind to. `None` if it is not set, or does not exist.

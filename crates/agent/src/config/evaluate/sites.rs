@@ -1,11 +1,11 @@
 //! The site and the zone of the node, and the settings for local answers.
 
 use serfdom::proto::serf::{self, is_site_name};
+use serfdom_discovery::locality::{Locality, SITE_TAG, ZONE_TAG};
+use serfdom_discovery::names::LABEL_MAX;
 
 use crate::config::collector::Collector;
 use crate::config::diagnostic::Location;
-use crate::model::locality::{Locality, SITE_TAG, ZONE_TAG};
-use crate::model::names::LABEL_MAX;
 
 /// Evaluates the settings. `node` must have its tags. It loses an invalid name, so that no later step reports it again.
 pub(super) fn locality(collector: &mut Collector, node: &mut serf::Config) -> Locality {

@@ -1,6 +1,8 @@
 //! The lists of event handlers, checks and templates. An invalid item is reported and left out.
 
 use serfdom::proto::serf::{self, PROTOCOL_VERSION_MIN};
+use serfdom_discovery::health::with_failing;
+use serfdom_discovery::tags::fit;
 
 use crate::checks::settings::{InvalidCheck, node_check};
 use crate::checks::{Check, CheckSettings, all_failing};
@@ -8,8 +10,6 @@ use crate::config::collector::Collector;
 use crate::config::diagnostic::{Fault, Kind};
 use crate::config::settings::Settings;
 use crate::model::handlers::EventHandlers;
-use crate::model::health::with_failing;
-use crate::model::tags::fit;
 use crate::templates::{Template, TemplateSettings};
 
 pub(super) fn event_handlers(collector: &mut Collector, settings: &Settings) -> EventHandlers {

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serfdom::Tags;
 use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
 use serfdom::proto::serf::{META_MAX, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
+use serfdom_discovery::health::with_failing;
+use serfdom_discovery::service::announcement::{checks_record, node_records, part_of, service_record};
+use serfdom_discovery::service::{CheckResult, Service};
 use serfdom_proto::wire::tags::encode_pairs;
 
 use super::{Definition, NODE_ID, owner_name};
 use crate::checks::Check;
 use crate::checks::service::ServiceCheck;
-use crate::model::health::with_failing;
-use crate::model::service::announcement::{checks_record, node_records, part_of, service_record};
-use crate::model::service::{CheckResult, Service};
 use crate::support::text::{logged_name, printable};
 
 /// Maximum size of the tags of a node with services, in bytes. Three bytes after them announce that it has a state.

@@ -1,18 +1,17 @@
 //! Applies the changes of members to the catalog.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serfdom::proto::serf::Readiness;
-use serfdom::trust::{Right, Role};
-use serfdom::{MemberState, MemberUpdate, MemberUpdates, Name, Serf};
+use serfdom::{Condition, MemberUpdate, MemberUpdates, Serf};
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::locality::Locality;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::outages::Outage;
+use serfdom_discovery::service::announcement::{AnnouncedState, Problem};
+use serfdom_discovery::view::View;
 
 use super::warnings::Warnings;
-use crate::model::catalog::{Catalog, Editor};
-use crate::model::locality::Locality;
-use crate::model::node::Node;
-use crate::model::outages::Outage;
-use crate::model::service::announcement::Problems;
 
 /// The members of one step. A step then takes about a millisecond.
 const STEP: usize = 64;
@@ -22,32 +21,16 @@ const WARNINGS_MAX: usize = 256;
 /// A catalog, and its position in the changes of the node.
 pub(super) struct Follower {
     updates: MemberUpdates,
-    editor: Editor,
+    view: View,
     warnings: Warnings,
-    /// Empty states are left out.
-    states: BTreeMap<Name, Applied>,
     /// The catalog after the last step.
     latest: Arc<Catalog>,
 }
 
-/// What the editor has the services of a member from.
-#[derive(Default)]
-struct Applied {
-    state: MemberState,
-    problems: Problems,
-    role: Option<Role>,
-}
-
 impl Follower {
     pub(super) fn new(serf: &Serf, warnings: Warnings) -> Self {
-        let mut editor = Editor::new(serf.name().to_string());
-        Self {
-            updates: serf.member_updates(),
-            latest: editor.catalog(),
-            editor,
-            warnings,
-            states: BTreeMap::new(),
-        }
+        let mut view = View::new(serf.name().to_string());
+        Self { updates: serf.member_updates(), latest: view.catalog(), view, warnings }
     }
 
     pub(super) fn updates(&self) -> &MemberUpdates {
@@ -55,8 +38,8 @@ impl Follower {
     }
 
     pub(super) fn set_locality(&mut self, locality: Arc<Locality>) {
-        self.editor.set_locality(locality);
-        self.latest = self.editor.catalog();
+        self.view.set_locality(locality);
+        self.latest = self.view.catalog();
     }
 
     /// Applies some changes. Returns the catalog if no more are waiting. The arguments must be read before the call.
@@ -73,45 +56,33 @@ impl Follower {
         for update in updates {
             self.apply(update);
         }
-        self.editor.set_readiness(readiness);
-        self.editor.set_partial(is_partial);
+        self.view.set_readiness(readiness, is_partial);
 
-        let catalog = self.editor.catalog();
+        let catalog = self.view.catalog();
         self.examine_changes(&catalog);
         self.latest = catalog.clone();
         is_last.then_some(catalog)
     }
 
     fn apply(&mut self, update: MemberUpdate) {
-        // Another role may allow the services that the editor lacks, so all are decoded again.
-        let applied = self.states.remove(&update.name).filter(|applied| applied.role == update.role);
         let Some(mut node) = update.member.as_ref().and_then(Node::of) else {
             self.warnings.set_announcement(&update.name, &[]);
-            return self.editor.remove(&update.name);
+            return self.view.remove(&update.name);
         };
 
-        let known = self.editor.node(&update.name).filter(|_| applied.is_some());
-        let mut announcement = known.map(Node::announcement).unwrap_or_default();
-        let Applied { state: previous, mut problems, .. } = applied.unwrap_or_default();
-        announcement.follow(&previous, &update.state, &mut problems);
-        if let Some(role) = &update.role {
-            announcement.services.retain(|service| role.allows(Right::Service, service.name.as_bytes()));
+        let is_alive = node.is_alive();
+        if let Some(Condition { is_unreachable: true, since, cause, .. }) = update.condition
+            && !update.is_silent
+        {
+            node.outage = Some(Box::new(Outage::new(since, cause.as_str(), cause.to_string())));
         }
+        self.view.insert(node, AnnouncedState::new(update.state, update.role));
 
-        let warnings: Vec<_> = if node.is_alive() {
-            problems.values().take(WARNINGS_MAX).cloned().collect()
-        } else {
-            Vec::new()
-        };
+        // The doctor reports what is beyond a role, with the command that allows it.
+        let invalid =
+            self.view.problems(&update.name).filter(|it| is_alive && !matches!(it, Problem::BeyondRole(_)));
+        let warnings: Vec<_> = invalid.take(WARNINGS_MAX).map(ToString::to_string).collect();
         self.warnings.set_announcement(&update.name, &warnings);
-        if !update.state.is_empty() {
-            self.states.insert(update.name, Applied { state: update.state, problems, role: update.role });
-        }
-
-        if !update.is_silent {
-            node.outage = update.condition.as_ref().and_then(Outage::of).map(Box::new);
-        }
-        self.editor.insert(node.with_announcement(announcement));
     }
 
     fn examine_changes(&mut self, catalog: &Catalog) {

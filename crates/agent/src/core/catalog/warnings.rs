@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use log::Level;
 use serfdom::Name;
+use serfdom_discovery::names::{LABEL_MAX, stable_hash};
+use serfdom_discovery::node::Node;
+use serfdom_discovery::tags::{has_control_character, is_invalid_port};
 
-use crate::model::names::{LABEL_MAX, stable_hash};
-use crate::model::node::Node;
-use crate::model::tags::{has_control_character, is_invalid_port};
 use crate::support::logging::log_limiter::LogLimiter;
 use crate::support::text::{logged_name, quote};
 use crate::telemetry::Telemetry;

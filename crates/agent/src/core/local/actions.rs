@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use serfdom::Tags;
+use serfdom_discovery::service::announcement::Records;
 
 use super::stored::Stored;
 use crate::checks::Check;
-use crate::model::service::announcement::Records;
 
 /// One piece of work for the task.
 #[derive(Debug)]

@@ -8,6 +8,11 @@ use std::time::Duration;
 
 use serfdom::proto::trees::CollectTree;
 use serfdom::{NodeState, Serf, Tags};
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::health::{DRAINED, DRAINED_TAG};
+use serfdom_discovery::service::announcement::Announcement;
+use serfdom_discovery::service::placement::Layout;
+use serfdom_discovery::service::{Service, shell_word};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 
@@ -25,11 +30,6 @@ use crate::checks::service::{Origin, ServiceCheck};
 use crate::config::reload::Plan;
 use crate::config::service::{Definition, Written};
 use crate::config::{Config, ServiceSettings};
-use crate::model::catalog::Catalog;
-use crate::model::health::{DRAINED, DRAINED_TAG};
-use crate::model::service::announcement::Announcement;
-use crate::model::service::placement::Layout;
-use crate::model::service::{Service, shell_word};
 use crate::model::tokens::Token;
 
 /// Longest wait of a handover for the earlier changes. A disk that hangs must not prevent a restart.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serfdom::Tags;
+use serfdom_discovery::service::placement::Layout;
 
 use crate::checks::service::Origin;
 use crate::checks::state::HandedState;
@@ -16,7 +17,6 @@ use crate::config::ServiceSettings;
 use crate::config::consul::check::ConsulCheck;
 use crate::config::consul::definition::ConsulService;
 use crate::config::service::{Definition, NODE_ID, Written};
-use crate::model::service::placement::Layout;
 
 /// The tags, drains, services and check states of a node. It has the definitions of checks, which may be secret.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]

@@ -5,6 +5,8 @@ use std::mem;
 use std::time::Duration;
 
 use serfdom::proto::trees::CollectTree;
+use serfdom_discovery::names::stable_hash;
+use serfdom_discovery::service::CheckResult;
 use tokio::time::Instant;
 
 use super::actions::{Change, Effects};
@@ -12,8 +14,6 @@ use super::handover::{HandedNodeCheck, HandedNodeChecks};
 use crate::checks::Check;
 use crate::checks::state::{State, log_result};
 use crate::history::History;
-use crate::model::names::stable_hash;
-use crate::model::service::CheckResult;
 use crate::telemetry::Telemetry;
 
 /// Minimum time between two changes of the tag. Each change is gossiped to all members.

@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serfdom::text::decode;
+use serfdom_discovery::names::stable_hash;
 
 use super::error::ReadError;
 use super::stored::{Header, Stored};
 use super::unused::UnusedFile;
-use crate::model::names::stable_hash;
 use crate::support::files::{self, FileError};
 
 const DOCUMENT_NAME: &str = "services.json";

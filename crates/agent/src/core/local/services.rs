@@ -16,6 +16,7 @@ use std::mem;
 
 use serfdom::duration::GoDuration;
 use serfdom::proto::trees::CollectTree;
+use serfdom_discovery::service::{CheckResult, CheckStatus, Service, shell_word};
 use tokio::time::Instant;
 
 use self::entry::Entry;
@@ -29,7 +30,6 @@ use crate::checks::service::{Origin, ServiceCheck, public_line, public_reason};
 use crate::checks::state::log_result;
 use crate::config::service::admission::{AdmissionError, check_names};
 use crate::config::service::{Definition, NODE_ID, Written, owner_name};
-use crate::model::service::{CheckResult, CheckStatus, Service, shell_word};
 use crate::model::tokens::{Need, Refusal, Right, Token};
 use crate::support::text::logged_name;
 use crate::telemetry::Telemetry;

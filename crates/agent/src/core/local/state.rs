@@ -19,6 +19,10 @@ use std::time::Duration;
 
 use serfdom::Tags;
 use serfdom::proto::trees::CollectTree;
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::service::CheckResult;
+use serfdom_discovery::service::announcement::{Announcement, Records, node_records, service_record};
+use serfdom_discovery::service::placement::{Layout, PartChange, place_first};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -46,10 +50,6 @@ use crate::config::service::admission::{
 };
 use crate::config::service::{Definition, NODE_ID};
 use crate::history::History;
-use crate::model::catalog::Catalog;
-use crate::model::service::CheckResult;
-use crate::model::service::announcement::{Announcement, Records, node_records, service_record};
-use crate::model::service::placement::{Layout, PartChange, place_first};
 use crate::telemetry::Telemetry;
 
 /// The delay of a change of only an error's text, which is gossiped to all members, and of a write that has failed.

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use serfdom::text::json::describe;
+use serfdom_discovery::service::CheckStatus;
 
 use super::error::ReadError;
 use crate::checks::outcome::Outcome;
@@ -19,7 +20,6 @@ use crate::config::consul::check::ConsulCheck;
 use crate::config::consul::definition::ConsulService;
 use crate::config::consul::status::ConsulStatus;
 use crate::config::service::{Definition, Written, owner_name};
-use crate::model::service::CheckStatus;
 use crate::support::text::list;
 
 /// The newest format of both files. Each format adds keys, and a document has the lowest one that has all its keys.

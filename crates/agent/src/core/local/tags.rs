@@ -1,12 +1,12 @@
 //! The tags of the local node. They have its drain, and the names of its failing checks.
 
 use serfdom::Tags;
+use serfdom_discovery::health::{DRAINED, DRAINED_TAG, with_failing};
+use serfdom_discovery::tags::fit;
 
 use super::error::TagsError;
 use super::handover::HandedTags;
 use crate::config::service::admission::allow_services;
-use crate::model::health::{DRAINED, DRAINED_TAG, with_failing};
-use crate::model::tags::fit;
 
 #[derive(Debug)]
 pub(super) struct LocalTags {

@@ -8,6 +8,9 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serfdom::{NodeState, Serf, Tags};
+use serfdom_discovery::service::announcement::Records;
+use serfdom_discovery::service::placement::{PartChange, place};
+use serfdom_discovery::tags::fit;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -24,9 +27,6 @@ use super::unused::UnusedFile;
 use crate::checks::Check;
 use crate::config::Config;
 use crate::history::History;
-use crate::model::service::announcement::Records;
-use crate::model::service::placement::{PartChange, place};
-use crate::model::tags::fit;
 use crate::telemetry::Telemetry;
 
 /// The time between the starts of two checks. Thousands of them would otherwise connect at once, in each interval.

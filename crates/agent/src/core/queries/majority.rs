@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use serfdom::{Query, QueryReply, Serf, Status};
+use serfdom_discovery::catalog::{AWAITS_JOIN, Catalog};
 
 use crate::core::queries::PING;
-use crate::model::catalog::{AWAITS_JOIN, Catalog};
 use crate::model::confirmation::unlisted_absent;
 
 /// Why a handler or a job does not run.

@@ -6,11 +6,11 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use serfdom::{Event, Member, Name};
 use serfdom_client::remote::values::Change;
+use serfdom_discovery::names::identifier;
 use serfdom_proto::wire::tags::{self, Tags};
 
 use super::values::ValuesEvent;
 use crate::model::events::{EventDocument, VALUES_KIND};
-use crate::model::names::identifier;
 use crate::support::platform::process::{environment_text, shell_safe};
 use crate::support::text;
 

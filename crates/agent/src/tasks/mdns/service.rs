@@ -10,8 +10,7 @@ use domain::base::wire::ParseError;
 use domain::base::{Header, HeaderSection, MessageBuilder, ParsedName, RecordHeader, Rtype, ToName, Ttl};
 use domain::dep::octseq::Parser;
 use domain::rdata::{A, Aaaa, AllRecordData, Ptr, Srv, Txt};
-
-use crate::model::names::{LABEL_MAX, mdns_service_name};
+use serfdom_discovery::names::{LABEL_MAX, mdns_service_name};
 
 /// Maximum length of a node or host name, in bytes. With the name of the service, it must fit into a DNS
 /// name.

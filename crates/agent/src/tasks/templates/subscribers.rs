@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use serfdom::proto::serf::Readiness;
 use serfdom::{NodeState, Serf};
+use serfdom_discovery::catalog::RoundTrips;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::core::catalog::LiveCatalog;
-use crate::model::catalog::RoundTrips;
 use crate::model::view;
 use crate::templates::{Cluster, Snapshot, Template, Usage};
 

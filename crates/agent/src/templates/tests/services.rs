@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
+use serfdom_discovery::catalog::{self, RoundTrips};
+use serfdom_discovery::service::CheckResult;
+use serfdom_discovery::testing::{catalog_with_outages, locality, node, outages};
 
 use super::Fixture;
-use crate::model::catalog::{self, RoundTrips};
-use crate::model::service::CheckResult;
-use crate::model::testing::{catalog_with_outages, locality, node, outages};
+use crate::model::outages::Outages;
 use crate::model::view::Catalog;
 use crate::templates::{Cluster, SharedState, Snapshot, TemplateError, list_announcements};
 
@@ -59,7 +60,11 @@ impl Cluster for Shop {
     }
 
     fn snapshot(&self) -> Snapshot {
-        Snapshot::with_state(&self.catalog(), &outages(UNREACHABLE), Arc::new(self.state.clone()))
+        Snapshot::with_state(
+            &self.catalog(),
+            &Outages { by_name: outages(UNREACHABLE) },
+            Arc::new(self.state.clone()),
+        )
     }
 
     async fn round_trips(&self) -> Result<RoundTrips, String> {

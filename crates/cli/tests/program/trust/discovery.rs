@@ -3,7 +3,8 @@
 use serde_json::json;
 
 use super::{
-    assert_fails, new_cluster, stranger, succeed, wait_printed, wait_value, wait_verified, web_member,
+    assert_fails, new_cluster, printed, run, stranger, succeed, wait_printed, wait_value, wait_verified,
+    web_member,
 };
 use crate::harness::dns;
 use crate::harness::host::free_address;
@@ -31,6 +32,35 @@ fn wildcard_for_tags_opens_no_other_service() {
     assert!(traefik().contains(":80") && !traefik().contains(":5432"), "{}", traefik());
     succeed(&ops, "trust role web -add -tag=role=shop");
     assert!(traefik().contains(":5432"), "{}", traefik());
+}
+
+#[test]
+fn status_checks_and_history_show_a_service_only_while_the_role_allows_it() {
+    let ops = new_cluster(json!({}));
+    let failing = |name| json!({"name": name, "port": 80, "checks": [{"run": "false"}]});
+    let web = web_member(&ops, "web-1", json!({"services": [failing("web"), failing("billing")]}));
+    // The remedy for the role names the service too.
+    let shows_billing =
+        |agent, command| printed(&run(agent, command)).replace("-service=billing", "").contains("billing");
+    let views = [(&ops, "services"), (&ops, "status"), (&ops, "checks web-1"), (&web, "status")];
+
+    wait_printed(&ops, "history", "service-failing");
+    wait_printed(&ops, "doctor", "-service=billing");
+    for (agent, command) in views.into_iter().chain([(&ops, "history")]) {
+        assert!(!shows_billing(agent, command), "{command}: {}", printed(&run(agent, command)));
+    }
+    assert!(shows_billing(&web, "checks"), "the member's own list has all that it runs");
+
+    succeed(&ops, "trust role web -add -service=billing");
+    for (agent, command) in views.into_iter().chain([(&ops, "history")]) {
+        until(command, || shows_billing(agent, command).then_some(()));
+    }
+
+    succeed(&ops, "trust role web -service=web -force");
+    for (agent, command) in views {
+        until(command, || (!shows_billing(agent, command)).then_some(()));
+    }
+    wait_printed(&ops, "history", "service-deregistered");
 }
 
 #[test]

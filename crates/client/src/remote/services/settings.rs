@@ -7,11 +7,10 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use serfdom::text::logged_name;
+#[doc(inline)]
+pub use serfdom_discovery::service::WEIGHT_DEFAULT;
 
 use super::check_settings::CheckSettings;
-
-/// The weight of a service that sets none.
-pub const WEIGHT_DEFAULT: u16 = 1;
 
 /// A service of this node: an item of `services` in the configuration, or a registration.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]

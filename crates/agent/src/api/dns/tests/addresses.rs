@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::service::details::TaggedAddress;
+use serfdom_discovery::testing;
+
 use super::consul::{assert_answers, zone_with};
 use super::{UDP, ask, query, records};
 use crate::api::dns::zone::Zone;
-use crate::model::catalog::Catalog;
-use crate::model::service::details::TaggedAddress;
-use crate::model::testing;
 
 /// The metadata `host` and `lan_ipv6` become details.
 fn zone(services: &[&str]) -> Zone {

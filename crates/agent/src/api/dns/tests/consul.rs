@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use serfdom::proto::serf::Readiness;
+use serfdom_discovery::catalog::{Catalog, Editor};
+use serfdom_discovery::service::CheckResult;
+use serfdom_discovery::service::details::Details;
+use serfdom_discovery::testing::{self, catalog};
 
 use super::{UDP, ask, query, records, summary, zone_of};
 use crate::api::dns::zone::Zone;
-use crate::model::catalog::{Catalog, Editor};
-use crate::model::service::CheckResult;
-use crate::model::service::details::Details;
-use crate::model::testing::{self, catalog};
 
 pub(super) fn zone_with(domain: &str, datacenter: &str, catalog: &Arc<Catalog>) -> Zone {
     let mut zone = Zone::new(domain.parse().expect("a name"), Some(datacenter));

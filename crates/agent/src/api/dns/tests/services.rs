@@ -1,12 +1,12 @@
 //! The names of services, and a zone that changes in steps.
 
 use serfdom::proto::serf::Readiness;
+use serfdom_discovery::catalog::Editor;
+use serfdom_discovery::testing::{self, catalog, catalog_with_outages};
 use serfdom_proto::swim::Rng;
 
 use super::{assert_no_name_below_a_missing_one, large, summary, zone_of};
 use crate::api::dns::zone::Zone;
-use crate::model::catalog::Editor;
-use crate::model::testing::{self, catalog, catalog_with_outages};
 
 fn shop() -> Zone {
     zone_of(catalog(&[

@@ -1,9 +1,10 @@
 //! The names for local instances, and Consul's names for sites.
 
+use serfdom_discovery::locality::Locality;
+use serfdom_discovery::testing::{catalog_with_outages, locality};
+
 use super::summary;
 use crate::api::dns::zone::Zone;
-use crate::model::locality::Locality;
-use crate::model::testing::{catalog_with_outages, locality};
 
 const MEMBERS: [&str; 5] = [
     "a 10.0.0.1 alive site=ams zone=z1 | cache 1 | web 80",

@@ -3,13 +3,19 @@
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 
+use axum::Json;
+use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use axum::{Json, http::header::CONTENT_TYPE};
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize, Serializer};
 use serfdom::Status;
 use serfdom::proto::serf::Readiness;
 use serfdom_client::remote::services::Selection;
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::instance::Instance;
+use serfdom_discovery::names::identifier;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::selector::Selector;
 use utoipa::{IntoParams, ToSchema};
 
 use super::targets::{Endpoints, Target, withdrawn};
@@ -18,12 +24,7 @@ use crate::api::http::connection::Context;
 use crate::api::http::error::{ApiResult, bad_request, try_later};
 use crate::api::http::parameters::switch;
 use crate::api::http::services::catalog_with_services;
-use crate::model::catalog::Catalog;
-use crate::model::instance::Instance;
-use crate::model::names::identifier;
-use crate::model::node::Node;
 use crate::model::selection::selected_on;
-use crate::model::selector::Selector;
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -102,7 +103,7 @@ fn members(catalog: &Catalog, endpoints: &Endpoints, all: bool) -> Vec<TargetGro
 
 /// Encodes one group at a time. The labels of all instances would take several times the memory of the document.
 fn instances(catalog: &Catalog, members: &Selector, selection: &Selection, all: bool) -> Response {
-    let selected = selected_on(selection, catalog, |node| members.selects(node));
+    let selected = selected_on(selection, catalog, |node| node.matches(members));
     let listed = selected.iter().filter(|instance| all || instance.is_available());
 
     let group = |instance: &Instance<'_>| {

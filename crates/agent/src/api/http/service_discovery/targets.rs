@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use serfdom_discovery::node::Node;
+use serfdom_discovery::outages;
+use serfdom_discovery::selector::Selector;
+use serfdom_discovery::tags::parse_port;
+
 use crate::api::http::error::{ApiResult, bad_request};
-use crate::model::node::Node;
-use crate::model::outages;
-use crate::model::selector::Selector;
-use crate::model::tags::parse_port;
 
 /// A selected member, with the address of its service.
 pub(super) struct Target<'a> {
@@ -36,7 +37,7 @@ impl Endpoints {
 
     /// A member with its address, if the member is selected and has the port.
     pub(super) fn of<'n>(&self, node: &'n Node) -> Option<Target<'n>> {
-        if !self.selector.selects(node) {
+        if !node.matches(&self.selector) {
             return None;
         }
         let port = parse_port(&self.port).or_else(|| node.port(&self.port))?;

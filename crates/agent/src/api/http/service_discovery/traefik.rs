@@ -7,6 +7,10 @@ use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
 use serfdom::Name;
 use serfdom::proto::trees::CollectTree;
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::instance::Instance;
+use serfdom_discovery::names::is_hostname;
+use serfdom_discovery::service::WEIGHT_DEFAULT;
 use utoipa::IntoParams;
 
 use super::targets::{Endpoints, Target, withdrawn};
@@ -15,11 +19,7 @@ use crate::api::http::connection::Context;
 use crate::api::http::error::{ApiResult, bad_request};
 use crate::api::http::parameters::switch;
 use crate::api::http::services::catalog_with_services;
-use crate::model::catalog::Catalog;
-use crate::model::instance::Instance;
-use crate::model::names::is_hostname;
 use crate::model::selection::{AnnouncedNames, selected_on};
-use crate::model::service::WEIGHT_DEFAULT;
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -102,7 +102,7 @@ pub(in crate::api::http) async fn traefik_services(
     let build = move || {
         Json(match selection {
             Some(selection) => {
-                let instances = selected_on(&selection, &catalog, |node| endpoints.selector.selects(node));
+                let instances = selected_on(&selection, &catalog, |node| node.matches(&endpoints.selector));
                 document(&by_service(instances), &Roles::new())
             }
             None => {
@@ -124,7 +124,7 @@ fn with_roles(
 ) -> Document {
     let announced = AnnouncedNames::of(catalog);
     let instances =
-        catalog.instances(|node, service| announced.includes(service) && endpoints.selector.selects(node));
+        catalog.instances(|node, service| announced.includes(service) && node.matches(&endpoints.selector));
     let services = by_service(instances);
 
     let mut roles = Roles::new();
@@ -194,9 +194,9 @@ fn member_servers(targets: &[Target<'_>]) -> Vec<Server> {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+    use serfdom_discovery::testing::catalog;
 
     use super::*;
-    use crate::model::testing::catalog;
 
     fn servers(lines: &[&str], name: &str) -> Value {
         let endpoints = Endpoints::parse("", "http").expect("valid parameters");

@@ -2,6 +2,7 @@
 
 use serfdom_client::remote::services::{Applied, Selection, ServiceSettings};
 use serfdom_client::remote::wire::{Drain, Report};
+use serfdom_discovery::catalog::Catalog;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
@@ -10,7 +11,6 @@ use crate::api::call::encode;
 use crate::core::Core;
 use crate::core::catalog::Incomplete;
 use crate::core::local::handle::LocalNode;
-use crate::model::catalog::Catalog;
 use crate::model::document::instance_document;
 use crate::model::selection::{
     AnnouncedNames, Errors, require_known, selected_groups, selected_instances, selected_services,

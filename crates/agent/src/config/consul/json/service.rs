@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use serfdom_discovery::service::WEIGHT_DEFAULT;
+use serfdom_discovery::service::details::{NamedPort, ServiceLocality, TaggedAddress};
 
 use super::check;
 use super::object::{Object, is_blank, or_default};
@@ -10,8 +12,6 @@ use super::rejection::{Rejection, Remark, Unsupported};
 use crate::checks::service::Origin;
 use crate::config::consul::check::{ConsulCheck, default_check_id};
 use crate::config::consul::definition::ConsulService;
-use crate::model::service::WEIGHT_DEFAULT;
-use crate::model::service::details::{NamedPort, ServiceLocality, TaggedAddress};
 
 const NUMBER: &str = "a number from 0 to 65535, without quotes";
 

@@ -2,6 +2,7 @@
 
 use futures_util::FutureExt;
 use serde_json::json;
+use serfdom_discovery::testing::decode;
 use tokio::time::advance;
 
 use super::*;
@@ -19,7 +20,7 @@ async fn running(config: &Config) -> (LocalTask, Serf) {
 }
 
 fn announced(serf: &Serf) -> Announcement {
-    Announcement::decode(&serf.member_states().local())
+    decode(&serf.member_states().local())
 }
 
 #[tokio::test(start_paused = true)]

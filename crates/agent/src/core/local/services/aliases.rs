@@ -5,6 +5,10 @@
 use std::collections::BTreeMap;
 
 use serfdom_client::remote::health::HealthStatus::Drained;
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::service::CheckResult;
+use serfdom_discovery::service::CheckStatus::{Failing, Passing, Warning};
 use tokio::time::Instant;
 
 use super::Services;
@@ -12,10 +16,6 @@ use super::entry::{Entry, RunningCheck};
 use crate::checks::outcome::Outcome;
 use crate::checks::service::Kind;
 use crate::config::service::NODE_ID;
-use crate::model::catalog::Catalog;
-use crate::model::node::Node;
-use crate::model::service::CheckResult;
-use crate::model::service::CheckStatus::{Failing, Passing, Warning};
 
 /// An alias check whose target is on another node.
 struct RemoteAlias {

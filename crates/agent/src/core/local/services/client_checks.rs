@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::error::Error;
 
 use serfdom::proto::trees::CollectTree;
+use serfdom_discovery::service::CheckResult;
 use tokio::time::Instant;
 
 use super::Services;
@@ -13,7 +14,6 @@ use crate::config::consul::check::ConsulCheck;
 use crate::config::service::admission::AdmissionError;
 use crate::config::service::{Definition, NODE_ID, Written, owner_name};
 use crate::core::local::error::{InvalidChange, NoRoomAfterReload, RegistryError};
-use crate::model::service::CheckResult;
 use crate::model::tokens::{Refusal, Token};
 use crate::support::text::printable;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serfdom::duration::GoDuration;
 use serfdom::proto::trees::CollectTree;
+use serfdom_discovery::service::{CheckResult, CheckStatus, NO_RESULT, Service};
 use tokio::time::Instant;
 
 use crate::checks::Check;
@@ -15,7 +16,6 @@ use crate::config::service::Definition;
 use crate::core::local::error::InvalidChange;
 use crate::core::local::handover::{HandedCheck, HandedService};
 use crate::core::local::stored::StoredService;
-use crate::model::service::{CheckResult, CheckStatus, NO_RESULT, Service};
 
 pub(super) struct Entry {
     pub(super) definition: Definition,

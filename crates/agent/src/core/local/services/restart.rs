@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serfdom::proto::trees::CollectTree;
+use serfdom_discovery::service::CheckResult;
 use tokio::time::Instant;
 
 use super::entry::Entry;
@@ -12,7 +13,6 @@ use crate::config::service::admission::AdmissionError;
 use crate::config::service::{Definition, owner_name};
 use crate::core::local::handover::HandedService;
 use crate::core::local::stored::Stored;
-use crate::model::service::CheckResult;
 
 impl Services {
     /// Follows [`Self::restore`]. `report_age` is the time since the last report of an earlier run, if it is stored.

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serfdom_discovery::service::CheckResult;
 use tokio::time::Instant;
 
 use super::entry::{Entry, RunningCheck};
 use crate::config::service::Definition;
 use crate::config::service::admission::{CheckIds, Conflict, Room, TooLarge};
-use crate::model::service::CheckResult;
 
 #[derive(Default)]
 pub(super) struct Table {

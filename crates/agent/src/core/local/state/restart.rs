@@ -1,5 +1,6 @@
 //! Both sides of a handover: the old agent completes its changes, and the new one continues with the result.
 
+use serfdom_discovery::service::placement::Layout;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -12,7 +13,6 @@ use crate::core::local::error::NoRoomAfterReload;
 use crate::core::local::handover::Handover;
 use crate::core::local::stored::Stored;
 use crate::core::local::tags::{after_restart, check_size};
-use crate::model::service::placement::Layout;
 
 impl Local {
     // The old agent

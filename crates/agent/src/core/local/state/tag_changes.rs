@@ -1,6 +1,7 @@
 //! The changes that clients make to the tags, and so to the drain of the node.
 
 use serfdom::Tags;
+use serfdom_discovery::health::{DRAINED, DRAINED_TAG};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -10,7 +11,6 @@ use crate::checks::service::public_reason;
 use crate::core::local::actions::{Target, Write, WriteError};
 use crate::core::local::error::TagsError;
 use crate::core::local::replies::{Client, Reply, TagsResult, Volatile};
-use crate::model::health::{DRAINED, DRAINED_TAG};
 
 /// Deletes and then sets tags.
 #[derive(Debug, Default)]

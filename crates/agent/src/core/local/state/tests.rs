@@ -70,7 +70,7 @@ impl Bench {
             Write::ServicesFile(change) => drop(self.stored.apply(change.clone())),
             Write::MemberState(records) => {
                 for (key, record) in records {
-                    self.announcement.apply(key, record.as_deref()).expect("a valid record");
+                    self.announcement.apply(key, record.as_deref(), None).expect("a valid record");
                 }
             }
             _ => {}

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use serde_json::Value;
+use serfdom_discovery::service::{ID_MAX, Service, Strictness};
 
 use crate::config::ServiceSettings;
 use crate::config::consul::definition::ConsulService;
-use crate::model::service::{ID_MAX, Service, Strictness};
 
 /// Each has spaces between its keys.
 struct Keys {

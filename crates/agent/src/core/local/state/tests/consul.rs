@@ -1,6 +1,7 @@
 //! Consul's checks: of the node, added to a configured service, moved, and as aliases.
 
 use serde_json::{Value, json};
+use serfdom_discovery::service::CheckStatus::{self, Failing, Passing, Warning};
 use tokio::sync::oneshot;
 
 use super::{Bench, error, reply, restored};
@@ -12,7 +13,6 @@ use crate::core::local::replies::ServiceResult;
 use crate::core::local::services::Report;
 use crate::core::local::state::OUTPUT_DELAY;
 use crate::core::local::testing::{SECOND, consul_registration};
-use crate::model::service::CheckStatus::{self, Failing, Passing, Warning};
 
 impl Bench {
     fn request_check(&mut self, owner: &'static str, check: ConsulCheck) -> oneshot::Receiver<ServiceResult> {

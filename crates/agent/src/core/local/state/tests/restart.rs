@@ -1,6 +1,7 @@
 //! Restarts, with a handover and without one.
 
 use serde_json::{Value, json};
+use serfdom_discovery::service::placement::Layout;
 
 use super::{Bench, error, reply, restored};
 use crate::checks::outcome::Outcome;
@@ -10,7 +11,6 @@ use crate::core::local::handover::Handover;
 use crate::core::local::services::Report;
 use crate::core::local::state::{DELAY, Restored};
 use crate::core::local::testing::{SECOND, config, consul_registration, registration};
-use crate::model::service::placement::Layout;
 
 impl Bench {
     /// The agent that follows this one. The handover passes through JSON, with a field of a later version.

@@ -5,7 +5,7 @@ use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::names::LABEL_MAX;
+use crate::names::LABEL_MAX;
 
 /// Maximum length of a host name in bytes, as in DNS.
 const HOST_MAX: usize = 253;
@@ -26,68 +26,68 @@ pub(super) static NONE: Details = Details {
 /// The rare fields of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct Details {
+pub struct Details {
     /// The address of the service if it is not an IP address, or else empty.
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) host: String,
+    pub host: String,
     /// The weight while a check warns. It may be 0.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) warning_weight: Option<u16>,
+    pub warning_weight: Option<u16>,
     /// Further addresses, by a name such as `wan`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) tagged_addresses: BTreeMap<String, TaggedAddress>,
+    pub tagged_addresses: BTreeMap<String, TaggedAddress>,
     /// The default among them is also the port of the service.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) ports: Vec<NamedPort>,
+    pub ports: Vec<NamedPort>,
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) socket_path: String,
+    pub socket_path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) locality: Option<Box<ServiceLocality>>,
+    pub locality: Option<Box<ServiceLocality>>,
     /// It has no effect, because only its own agent can change a service.
     #[serde(skip_serializing_if = "Not::not")]
-    pub(crate) enable_tag_override: bool,
+    pub enable_tag_override: bool,
     /// Why the service is drained. It may be empty.
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) drain_reason: String,
+    pub drain_reason: String,
     /// The weight that an operator has set. With 0, the service is drained, and its field `weight` is 1.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) weight_override: Option<u16>,
+    pub weight_override: Option<u16>,
 }
 
 /// A further address of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-pub(crate) struct TaggedAddress {
-    pub(crate) address: String,
-    pub(crate) port: u16,
+pub struct TaggedAddress {
+    pub address: String,
+    pub port: u16,
 }
 
 /// One of several ports of a service, with the keys of Consul's API.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct NamedPort {
-    pub(crate) name: String,
-    pub(crate) port: u16,
-    pub(crate) default: bool,
+pub struct NamedPort {
+    pub name: String,
+    pub port: u16,
+    pub default: bool,
 }
 
 /// Where a service runs, with the keys of Consul's API. It selects no instances: the site and zone of the node do.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(crate) struct ServiceLocality {
-    pub(crate) region: String,
-    pub(crate) zone: String,
+pub struct ServiceLocality {
+    pub region: String,
+    pub zone: String,
 }
 
 /// The rare fields of a check. The name of a check that has them is its ID in Consul's API.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct CheckDetails {
+pub struct CheckDetails {
     /// The name for people, which need not be unique.
-    pub(crate) title: String,
+    pub title: String,
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) notes: String,
+    pub notes: String,
     /// Consul's `Type`, such as `http` or `ttl`.
-    pub(crate) kind: String,
+    pub kind: String,
 }
 
 /// A host name is safe in DNS, in URLs and in configuration files. Names of containers may have `_`.

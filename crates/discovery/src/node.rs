@@ -5,50 +5,50 @@ use std::iter;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use serfdom::{Member, Name, Status, Tags};
-use serfdom_client::remote::health::{HealthStatus, Verdict};
+use serfdom_proto::serf::{Member, Status, Tags};
+use serfdom_proto::swim::Name;
+use serfdom_proto::text::lossy;
 
-use super::health::{FAILING_TAG, verdict_of_tags};
-use super::names::hostname_of;
-use super::outages::{Outage, Rank};
-use super::service::announcement::Announcement;
-use super::service::{CheckResult, Service};
-use super::tags;
-use super::text_map::TextMap;
-use crate::support::text::lossy;
+use crate::health::{FAILING_TAG, HealthStatus, Verdict, verdict_of_tags};
+use crate::names::hostname_of;
+use crate::outages::{Outage, Rank};
+use crate::service::announcement::Announcement;
+use crate::service::{CheckResult, Service};
+use crate::tags;
+use crate::text_map::TextMap;
 
 /// A member with an IP address. Invalid UTF-8 in its name and tags is replaced by U+FFFD.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Node {
+pub struct Node {
     /// The name as the member sends it. Unlike `name`, it is unique.
-    pub(crate) id: Name,
-    pub(crate) name: String,
+    pub id: Name,
+    pub name: String,
     /// A name that is safe in DNS and in configuration files. It is the node name if that is valid and unique.
-    pub(crate) hostname: String,
+    pub hostname: String,
     /// The advertised address.
-    pub(crate) ip: IpAddr,
-    pub(crate) status: Status,
+    pub ip: IpAddr,
+    pub status: Status,
     /// The problems that its tags announce.
-    pub(crate) tagged: Verdict,
-    pub(crate) tags: TextMap,
+    pub tagged: Verdict,
+    pub tags: TextMap,
     /// Present if the member is unreachable. Service discovery applies it to each selection. Event handlers ignore it.
-    pub(crate) outage: Option<Box<Outage>>,
+    pub outage: Option<Box<Outage>>,
     /// The announced services sorted by ID, and then the one of the tags. Versions share those that have not changed.
-    pub(crate) services: Box<[Arc<Service>]>,
+    pub services: Box<[Arc<Service>]>,
     /// The checks of the node, if it announces them.
     announced_checks: Box<[CheckResult]>,
     /// Why the node is drained. It may be empty, and counts only while the node is drained.
-    pub(crate) drain_reason: Box<str>,
+    pub drain_reason: Box<str>,
 }
 
 impl Node {
     /// Returns `None` for a member without an IP address.
-    pub(crate) fn of(member: &Member) -> Option<Self> {
+    pub fn of(member: &Member) -> Option<Self> {
         let ip = member.addr.host.ip()?;
         Some(Self::new(member.name.clone(), ip, member.status, tags::of(member)))
     }
 
-    pub(super) fn new(id: Name, ip: IpAddr, status: Status, tags: Tags) -> Self {
+    pub fn new(id: Name, ip: IpAddr, status: Status, tags: Tags) -> Self {
         let tagged = verdict_of_tags(&tags);
         let tags = TextMap::from(tags);
         Self {
@@ -67,7 +67,7 @@ impl Node {
     }
 
     /// Adds what the member announces. A service replaces the one of the tags if it has the same name.
-    pub(crate) fn with_announcement(self, announcement: Announcement) -> Self {
+    pub fn with_announcement(self, announcement: Announcement) -> Self {
         let Announcement { mut services, node_checks, drain_reason } = announcement;
         if let Some(mut of_tags) = Service::of_tags(&self.tags)
             && !services.iter().any(|service| service.has_name(&of_tags.name))
@@ -86,7 +86,7 @@ impl Node {
     }
 
     /// The argument of [`Self::with_announcement`].
-    pub(crate) fn announcement(&self) -> Announcement {
+    pub fn announcement(&self) -> Announcement {
         let of_tags = self.services.last().is_some_and(|service| service.is_from_tags);
         Announcement {
             services: self.services[..self.services.len() - usize::from(of_tags)].to_vec(),
@@ -96,10 +96,7 @@ impl Node {
     }
 
     /// The services whose instances differ between two versions of a node: those of the older one, and of the newer.
-    pub(crate) fn changed_services<'a>(
-        older: Option<&'a Self>,
-        newer: Option<&'a Self>,
-    ) -> [Vec<&'a Service>; 2] {
+    pub fn changed_services<'a>(older: Option<&'a Self>, newer: Option<&'a Self>) -> [Vec<&'a Service>; 2] {
         let (Some(older), Some(newer)) = (older, newer) else {
             return [older, newer].map(Self::all_services);
         };
@@ -116,12 +113,12 @@ impl Node {
     }
 
     /// The services of a node. A missing node has none.
-    pub(crate) fn all_services(node: Option<&Self>) -> Vec<&Service> {
+    pub fn all_services(node: Option<&Self>) -> Vec<&Service> {
         node.iter().flat_map(|node| &node.services).map(Arc::as_ref).collect()
     }
 
     /// Whether two versions of a node are equal apart from their services.
-    pub(crate) fn has_member_of(&self, other: &Self) -> bool {
+    pub fn has_member_of(&self, other: &Self) -> bool {
         let Self {
             id,
             name,
@@ -142,7 +139,7 @@ impl Node {
     }
 
     /// The services of an older version and of this one, paired by ID. A shared service takes no time to compare.
-    pub(crate) fn services_since<'a>(
+    pub fn services_since<'a>(
         &'a self,
         older: &'a Self,
     ) -> impl Iterator<Item = [Option<&'a Arc<Service>>; 2]> {
@@ -159,35 +156,35 @@ impl Node {
         })
     }
 
-    pub(crate) fn is_alive(&self) -> bool {
+    pub fn is_alive(&self) -> bool {
         self.status == Status::Alive
     }
 
     /// `None` for a reachable member.
-    pub(crate) fn rank(&self) -> Option<Rank> {
+    pub fn rank(&self) -> Option<Rank> {
         self.outage.as_ref().map(|outage| outage.rank)
     }
 
     /// The port of a service; see [`tags::port`].
-    pub(crate) fn port(&self, service: &str) -> Option<u16> {
+    pub fn port(&self, service: &str) -> Option<u16> {
         tags::port(self.tags.iter(), service)
     }
 
     /// The checks of the node. An announced result is newer than the tag `failing`, which changes at most once in 5 s.
-    pub(crate) fn checks(&self) -> impl Iterator<Item = CheckResult> {
+    pub fn checks(&self) -> impl Iterator<Item = CheckResult> {
         let failing =
             |name: &str| CheckResult { name: name.into(), is_failing: true, ..CheckResult::default() };
         self.announced_checks.iter().cloned().chain(self.only_in_tag().map(failing))
     }
 
     /// Whether one of [`Self::checks`] fails.
-    pub(crate) fn has_failing_check(&self) -> bool {
+    pub fn has_failing_check(&self) -> bool {
         self.announced_checks.iter().any(|check| check.is_failing)
             || (self.tagged.has(HealthStatus::Failing) && self.only_in_tag().next().is_some())
     }
 
     /// The announced checks in Consul's format. The tag `failing` has no room for their IDs.
-    pub(crate) fn consul_checks(&self) -> impl Iterator<Item = &CheckResult> {
+    pub fn consul_checks(&self) -> impl Iterator<Item = &CheckResult> {
         self.announced_checks.iter().filter(|check| check.details.is_some())
     }
 
@@ -200,6 +197,6 @@ impl Node {
 }
 
 /// Whether a pair of [`Node::services_since`] is one service. `==` would read all fields of a shared one.
-pub(crate) fn is_unchanged(pair: [Option<&Arc<Service>>; 2]) -> bool {
+pub fn is_unchanged(pair: [Option<&Arc<Service>>; 2]) -> bool {
     matches!(pair, [Some(old), Some(new)] if Arc::ptr_eq(old, new) || old == new)
 }

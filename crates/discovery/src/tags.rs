@@ -1,26 +1,24 @@
 //! Rules for tags: their size, the ports in them, and the characters that files cannot take.
 
-use serfdom::proto::serf::{META_MAX, PROTOCOL_VERSION_MAX};
-use serfdom::proto::trees::CollectTree;
-use serfdom::{Member, Tags};
+use serfdom_proto::serf::{META_MAX, Member, PROTOCOL_VERSION_MAX, Tags};
+use serfdom_proto::text::lossy;
+use serfdom_proto::trees::CollectTree;
 use serfdom_proto::wire::tags::{decode, encode_pairs};
 
-use crate::support::text::lossy;
-
 /// The tags of a member, with the same replacement of invalid UTF-8 as in RPC clients.
-pub(crate) fn of(member: &Member) -> Tags {
+pub fn of(member: &Member) -> Tags {
     let (raw, _error) = decode(&member.meta);
     raw.iter().map(|(key, value)| (lossy(key), lossy(value))).collect_tree()
 }
 
 /// Whether the tags are within the size limit of the protocol.
-pub(crate) fn fit(tags: &Tags) -> bool {
+pub fn fit(tags: &Tags) -> bool {
     encode_pairs(PROTOCOL_VERSION_MAX, tags.iter()).len() <= META_MAX
 }
 
 /// The port in the tag `port_SERVICE` or, without that tag, in `port`. The service matches in any case.
 /// `None` if both tags are missing, or if the value is not a port.
-pub(crate) fn port<'a>(tags: impl Iterator<Item = (&'a str, &'a str)>, service: &str) -> Option<u16> {
+pub fn port<'a>(tags: impl Iterator<Item = (&'a str, &'a str)>, service: &str) -> Option<u16> {
     let mut unnamed = None;
     for (key, value) in tags {
         if key.strip_prefix("port_").is_some_and(|name| name.eq_ignore_ascii_case(service)) {
@@ -34,13 +32,13 @@ pub(crate) fn port<'a>(tags: impl Iterator<Item = (&'a str, &'a str)>, service: 
 }
 
 /// Whether a tag is `port` or `port_NAME`, but its value is not a port.
-pub(crate) fn is_invalid_port(key: &str, value: &str) -> bool {
+pub fn is_invalid_port(key: &str, value: &str) -> bool {
     let names_port = key == "port" || key.starts_with("port_");
     names_port && parse_port(value).is_none()
 }
 
 /// Parses a number from 1 to 65535 that consists only of digits.
-pub(crate) fn parse_port(text: &str) -> Option<u16> {
+pub fn parse_port(text: &str) -> Option<u16> {
     if text.starts_with('+') {
         return None;
     }
@@ -48,7 +46,7 @@ pub(crate) fn parse_port(text: &str) -> Option<u16> {
 }
 
 /// Whether the text has a line break, or another control character than the tab.
-pub(crate) fn has_control_character(text: &str) -> bool {
+pub fn has_control_character(text: &str) -> bool {
     text.chars().any(|character| match character {
         '\t' => false,
         '\u{2028}' | '\u{2029}' => true,

@@ -3,18 +3,18 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use serfdom::Name;
-use serfdom::proto::serf::Readiness;
+use serfdom_proto::serf::Readiness;
+use serfdom_proto::swim::Name;
 
 use super::Catalog;
 use super::slots::Slot;
-use crate::model::locality::Locality;
-use crate::model::names::{Candidate, hostname_of, make_unique, stable_hash};
-use crate::model::node::{Node, is_unchanged};
+use crate::locality::Locality;
+use crate::names::{Candidate, hostname_of, make_unique, stable_hash};
+use crate::node::{Node, is_unchanged};
 
 /// The latest catalog, and what only its changes need.
 #[derive(Debug)]
-pub(crate) struct Editor {
+pub struct Editor {
     catalog: Arc<Catalog>,
     free_slots: Vec<Slot>,
     /// The number of members that want each host name, by its hash.
@@ -26,7 +26,7 @@ pub(crate) struct Editor {
 }
 
 impl Editor {
-    pub(crate) fn new(local: String) -> Self {
+    pub fn new(local: String) -> Self {
         Self {
             catalog: Arc::new(Catalog::empty(local)),
             free_slots: Vec::new(),
@@ -37,7 +37,7 @@ impl Editor {
     }
 
     /// The catalog with all changes so far. It is the same `Arc` until the next change.
-    pub(crate) fn catalog(&mut self) -> Arc<Catalog> {
+    pub fn catalog(&mut self) -> Arc<Catalog> {
         if self.must_rename {
             self.must_rename = false;
             self.make_hostnames_unique();
@@ -45,31 +45,31 @@ impl Editor {
         self.catalog.clone()
     }
 
-    pub(crate) fn set_readiness(&mut self, readiness: Readiness) {
+    pub fn set_readiness(&mut self, readiness: Readiness) {
         if self.catalog.readiness != readiness {
             Arc::make_mut(&mut self.catalog).readiness = readiness;
         }
     }
 
-    pub(crate) fn set_partial(&mut self, is_partial: bool) {
+    pub fn set_partial(&mut self, is_partial: bool) {
         if self.catalog.is_partial != is_partial {
             Arc::make_mut(&mut self.catalog).is_partial = is_partial;
         }
     }
 
-    pub(crate) fn set_locality(&mut self, locality: Arc<Locality>) {
+    pub fn set_locality(&mut self, locality: Arc<Locality>) {
         if self.catalog.locality != locality {
             Arc::make_mut(&mut self.catalog).locality = locality;
         }
     }
 
-    pub(crate) fn node(&self, id: &Name) -> Option<&Node> {
+    pub fn node(&self, id: &Name) -> Option<&Node> {
         let position = self.catalog.position(id).ok()?;
         Some(self.catalog.node(self.catalog.order[position]))
     }
 
     /// Adds or replaces a node.
-    pub(crate) fn insert(&mut self, mut node: Node) {
+    pub fn insert(&mut self, mut node: Node) {
         let position = match self.catalog.position(&node.id) {
             Ok(position) => position,
             Err(position) => return self.add(position, node),
@@ -100,7 +100,7 @@ impl Editor {
     }
 
     /// Removes a node, if it exists.
-    pub(crate) fn remove(&mut self, id: &Name) {
+    pub fn remove(&mut self, id: &Name) {
         let Ok(position) = self.catalog.position(id) else { return };
 
         self.must_rename |= self.conflicts > 0;

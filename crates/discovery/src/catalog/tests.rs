@@ -3,34 +3,26 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use serfdom::Member;
-use serfdom::proto::serf::Readiness;
+use serfdom_proto::serf::{Member, Readiness};
 use serfdom_proto::swim::Rng;
 
 use super::{Catalog, Editor};
-use crate::model::names::{derive_hostname, is_hostname, stable_hash};
-use crate::model::node::Node;
-use crate::model::selector::Selector;
-use crate::model::testing::{self, catalog, member};
-use crate::model::view;
+use crate::names::{derive_hostname, is_hostname, stable_hash};
+use crate::node::Node;
+use crate::selector::Selector;
+use crate::testing::{self, catalog, member};
 
 fn node(status_and_tags: &str) -> Node {
     catalog(&[format!("a 10.0.0.1 {status_and_tags}")]).nodes().next().expect("a node").clone()
-}
-
-fn entry(status_and_tags: &str) -> view::Entry {
-    view::Catalog::of(&catalog(&[format!("a 10.0.0.1 {status_and_tags}")])).entries.remove(0)
 }
 
 #[test]
 fn only_live_passing_undrained_members_are_available() {
     for state in ["alive", "alive failing=", "alive drained=false"] {
         assert!(node(state).is_available(), "{state}");
-        assert!(entry(state).is_available(), "{state}");
     }
     for state in ["leaving", "left", "failed", "alive failing=web", "alive drained=true"] {
         assert!(!node(state).is_available(), "{state}");
-        assert!(!entry(state).is_available(), "{state}");
     }
 }
 
@@ -44,10 +36,10 @@ fn named_port_takes_precedence_even_if_it_is_invalid() {
 #[test]
 fn wildcard_does_not_match_invalid_ports_or_control_characters() {
     let selector: Selector = "role=*, port=*".parse().expect("valid");
-    assert!(selector.selects(&node("alive role=web port=65535")));
-    assert!(!selector.selects(&node("alive role=web\r port=80")));
+    assert!(node("alive role=web port=65535").matches(&selector));
+    assert!(!node("alive role=web\r port=80").matches(&selector));
     for port in ["", "0", "65536", "+80", "-1", "80;", "80\n"] {
-        assert!(!selector.selects(&node(&format!("alive role=web port={port}"))), "{port}");
+        assert!(!node(&format!("alive role=web port={port}")).matches(&selector), "{port}");
     }
     for text in ["", "role", "=web", "role=web,", "role=web,role=db"] {
         text.parse::<Selector>().expect_err(text);

@@ -4,31 +4,31 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serfdom::proto::serf::is_site_name;
-use serfdom::proto::trees::CollectTree;
+use serfdom_proto::serf::is_site_name;
+use serfdom_proto::trees::CollectTree;
 
-use super::instance::Instance;
-use super::node::Node;
+use crate::instance::Instance;
+use crate::node::Node;
 
 /// The tag with the site of a member.
-pub(crate) const SITE_TAG: &str = "site";
+pub const SITE_TAG: &str = "site";
 /// The tag with the zone of a member.
-pub(crate) const ZONE_TAG: &str = "zone";
+pub const ZONE_TAG: &str = "zone";
 
 /// The settings `site`, `zone`, `site_failover` and `local_minimum`. Without a site, all members are local.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-pub(crate) struct Locality {
-    pub(crate) site: Option<String>,
-    pub(crate) zone: Option<String>,
+pub struct Locality {
+    pub site: Option<String>,
+    pub zone: Option<String>,
     /// The sites that are added to the own one, in this order.
-    pub(crate) failover: Vec<String>,
+    pub failover: Vec<String>,
     /// The number of available instances that a group needs, at least 1.
-    pub(crate) minimum: usize,
+    pub minimum: usize,
 }
 
 /// A set of members around the agent. Each group includes all lower ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Group {
+pub enum Group {
     /// The own zone of the own site.
     Zone,
     /// The own site.
@@ -48,12 +48,12 @@ impl Default for Locality {
 impl Locality {
     /// The site of a member, in lower case. A member without a valid tag is in the agent's site. `None` if the agent
     /// has no site.
-    pub(crate) fn site_of(&self, node: &Node) -> Option<String> {
+    pub fn site_of(&self, node: &Node) -> Option<String> {
         self.site_of_tag(node.tags.get(SITE_TAG)).map(Cow::into_owned)
     }
 
     /// Whether [`Self::site_of`] a member is this one. It allocates nothing for a valid tag.
-    pub(crate) fn is_in_site(&self, node: &Node, site: &str) -> bool {
+    pub fn is_in_site(&self, node: &Node, site: &str) -> bool {
         self.site_of_tag(node.tags.get(SITE_TAG)).is_some_and(|found| found == site)
     }
 
@@ -69,7 +69,7 @@ impl Locality {
     }
 
     /// The groups of this agent, the smallest first.
-    pub(crate) fn groups(&self) -> Vec<Group> {
+    pub fn groups(&self) -> Vec<Group> {
         let mut groups = Vec::new();
         if self.site.is_some() {
             if self.zone.is_some() {
@@ -84,7 +84,7 @@ impl Locality {
     }
 
     /// The name of one of [`Self::groups`] for operators, such as `sites ams, fra`.
-    pub(crate) fn describe(&self, group: Group) -> String {
+    pub fn describe(&self, group: Group) -> String {
         let site = self.site.as_deref().unwrap_or_default();
         match group {
             Group::Zone => format!("zone {}", self.zone.as_deref().unwrap_or_default()),
@@ -95,12 +95,12 @@ impl Locality {
     }
 
     /// The smallest group that includes a member.
-    pub(crate) fn group_of(&self, node: &Node) -> Group {
+    pub fn group_of(&self, node: &Node) -> Group {
         self.group_of_tags(node.tags.get(SITE_TAG), node.tags.get(ZONE_TAG))
     }
 
     /// Like [`Self::group_of`], for the values of a member's tags `site` and `zone`.
-    pub(crate) fn group_of_tags(&self, site: Option<&str>, zone: Option<&str>) -> Group {
+    pub fn group_of_tags(&self, site: Option<&str>, zone: Option<&str>) -> Group {
         let Some(site) = self.site_of_tag(site) else { return Group::All };
         let site: &str = &site;
         if self.site.as_deref() != Some(site) {
@@ -116,13 +116,13 @@ impl Locality {
 
     /// The first group that has enough instances, or else [`Group::All`]. The argument has the member of each instance
     /// that is in service. Unreachable members do not count.
-    pub(crate) fn group_in_use<'a>(&self, in_service: impl IntoIterator<Item = &'a Node>) -> Group {
+    pub fn group_in_use<'a>(&self, in_service: impl IntoIterator<Item = &'a Node>) -> Group {
         let reachable = in_service.into_iter().filter(|node| node.outage.is_none());
         self.first_sufficient(reachable.map(|node| self.group_of(node)))
     }
 
     /// Like [`Self::group_in_use`], for the smallest group of each instance that counts.
-    pub(crate) fn first_sufficient(&self, groups: impl IntoIterator<Item = Group>) -> Group {
+    pub fn first_sufficient(&self, groups: impl IntoIterator<Item = Group>) -> Group {
         let mut counts = BTreeMap::<Group, usize>::new();
         for group in groups {
             *counts.entry(group).or_default() += 1;
@@ -139,7 +139,7 @@ impl Locality {
     }
 
     /// Keeps the instances, with any status, that are in the group in use of their service.
-    pub(crate) fn retain_local(&self, selection: &mut Vec<Instance<'_>>) {
+    pub fn retain_local(&self, selection: &mut Vec<Instance<'_>>) {
         if self.site.is_none() {
             return;
         }
@@ -161,7 +161,7 @@ impl Locality {
 #[cfg(test)]
 mod tests {
     use super::Locality;
-    use crate::model::testing::{catalog_with_outages, locality};
+    use crate::testing::{catalog_with_outages, locality};
 
     const MEMBERS: [&str; 6] = [
         "a 10.0.0.1 alive site=ams zone=Z1 | web 80",

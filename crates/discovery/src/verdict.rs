@@ -3,21 +3,20 @@
 
 use std::ops::BitOr;
 
-use serfdom_client::remote::health::HealthStatus::{Drained, Failing, Unreachable};
-use serfdom_client::remote::health::Verdict;
-
-use super::node::Node;
-use super::service::Service;
-use super::service::announcement::Announcement;
+use crate::health::HealthStatus::{Drained, Failing, Unreachable};
+use crate::health::Verdict;
+use crate::node::Node;
+use crate::service::Service;
+use crate::service::announcement::Announcement;
 
 impl Node {
     /// The problems of the member. Its checks count as its tag names them.
-    pub(crate) fn verdict(&self) -> Verdict {
+    pub fn verdict(&self) -> Verdict {
         (Verdict::of_status(self.status) | self.tagged).with(Unreachable, self.outage.is_some())
     }
 
     /// The problems of the instance of one of its services.
-    pub(crate) fn verdict_of(&self, service: &Service) -> Verdict {
+    pub fn verdict_of(&self, service: &Service) -> Verdict {
         // Such an instance follows the tag `failing`, like the answers for its tags. That tag lacks Consul's checks.
         if service.is_from_tags {
             return self.verdict().with(Failing, self.consul_checks().any(|check| check.is_failing));
@@ -26,26 +25,26 @@ impl Node {
     }
 
     /// Whether a check of one of its services, or of the node, warns.
-    pub(crate) fn warns_of(&self, service: &Service) -> bool {
+    pub fn warns_of(&self, service: &Service) -> bool {
         service.is_warning() || self.checks().any(|check| check.is_warning)
     }
 
     /// Whether the member is in service, unless it is unreachable.
-    pub(crate) fn is_available(&self) -> bool {
+    pub fn is_available(&self) -> bool {
         self.verdict().is_in_service()
     }
 }
 
 impl Service {
     /// The problems of the service, without those of its member.
-    pub(crate) fn verdict(&self) -> Verdict {
+    pub fn verdict(&self) -> Verdict {
         Verdict::default().with(Drained, self.is_drained).with(Failing, self.is_failing())
     }
 }
 
 impl Announcement {
     /// The problems of its checks and services.
-    pub(crate) fn verdict(&self) -> Verdict {
+    pub fn verdict(&self) -> Verdict {
         let of_checks =
             Verdict::default().with(Failing, self.node_checks.iter().any(|check| check.is_failing));
         self.services.iter().map(|service| service.verdict()).fold(of_checks, BitOr::bitor)
@@ -54,11 +53,10 @@ impl Announcement {
 
 #[cfg(test)]
 mod tests {
-    use serfdom_client::remote::health::HealthStatus::{self, Failed};
-
     use super::*;
-    use crate::model::service::CheckResult;
-    use crate::model::testing::{catalog_with_outages, node};
+    use crate::health::HealthStatus::{self, Failed};
+    use crate::service::CheckResult;
+    use crate::testing::{catalog_with_outages, node};
 
     fn problems(verdict: Verdict) -> Vec<HealthStatus> {
         verdict.problems().collect()

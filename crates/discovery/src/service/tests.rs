@@ -2,32 +2,19 @@
 
 use std::sync::Arc;
 
-use serfdom::MemberState;
-use serfdom_proto::wire::msgpack::{Dialect, Writer};
+use serfdom_proto::serf::state::MemberState;
 
-use super::announcement::{Announcement, Problems, Records, node_records, service_record};
+use super::announcement::{AnnouncedState, Announcement, Problems, Records, node_records, service_record};
 use super::{CheckResult, FREE_NAME_MAX, Service, Strictness};
-use crate::model::document::{instance_document, service_documents};
-use crate::model::instance::Instance;
-use crate::model::node::Node;
-use crate::model::testing::{catalog_with_outages, node, service};
-
-fn state(records: &Records) -> MemberState {
-    let mut bytes = Vec::new();
-    let mut writer = Writer::new(&mut bytes, Dialect::Gossip);
-    for (key, value) in records {
-        let Some(value) = value else { continue };
-        writer.str(key.as_bytes());
-        writer.str(value);
-    }
-    MemberState::from_bytes(&bytes).expect("within the limits")
-}
+use crate::instance::Instance;
+use crate::node::Node;
+use crate::testing::{decode, member_state, node, service};
 
 fn encode(announcement: &Announcement) -> MemberState {
     let Announcement { services, node_checks, drain_reason } = announcement;
     let mut records = node_records(node_checks.clone(), drain_reason, !services.is_empty());
     records.extend(services.iter().map(|service| service_record(&service.id, Some(Service::clone(service)))));
-    state(&records)
+    member_state(&records)
 }
 
 fn check(name: &str, error: &str) -> CheckResult {
@@ -76,7 +63,7 @@ fn free_texts_are_announced_up_to_the_length_of_a_key() {
     for text in ["a/b #c:[d]@e", " ", "a\nb", &"x".repeat(FREE_NAME_MAX)] {
         let service = Service { tags: ["".into(), text.into()].into(), ..Service::new(text, 0) };
         let announcement = Announcement { services: vec![service.into()], ..Announcement::default() };
-        assert_eq!(Announcement::decode(&encode(&announcement)), announcement);
+        assert_eq!(decode(&encode(&announcement)), announcement);
     }
 
     let error = Service::new(&"x".repeat(FREE_NAME_MAX + 1), 0).validate(Strictness::Lenient);
@@ -99,8 +86,8 @@ fn format_of_the_records_does_not_change() {
         ("serfdom:service:w".into(), Some(web.into())),
     ]);
 
-    assert_eq!(encode(&announcement), state(&records));
-    assert_eq!(Announcement::decode(&state(&records)), announcement);
+    assert_eq!(encode(&announcement), member_state(&records));
+    assert_eq!(decode(&member_state(&records)), announcement);
 }
 
 #[test]
@@ -116,14 +103,15 @@ fn invalid_records_of_a_peer_are_left_out_and_unknown_fields_are_ignored() {
     let records = records.map(|(key, value)| (key.into(), Some(value.into()))).into();
 
     let (mut announcement, mut problems) = (Announcement::default(), Problems::new());
-    announcement.follow(&MemberState::default(), &state(&records), &mut problems);
+    let state = AnnouncedState::new(member_state(&records), None);
+    announcement.follow(&AnnouncedState::default(), &state, &mut problems);
 
     assert_eq!(announcement.services, [Arc::new(service("a 80"))]);
     assert_eq!(problems.len(), 4);
-    assert!(problems.values().all(|problem| !problem.contains('\n')), "{problems:?}");
+    assert!(problems.values().all(|problem| !problem.to_string().contains('\n')), "{problems:?}");
 
-    announcement.follow(&state(&records), &MemberState::default(), &mut problems);
-    assert_eq!((announcement, problems), Default::default());
+    announcement.follow(&state, &AnnouncedState::default(), &mut problems);
+    assert_eq!((announcement, problems.len()), Default::default());
 }
 
 #[test]
@@ -131,7 +119,7 @@ fn node_without_services_announces_its_checks_only_while_one_fails() {
     let of = |error| Announcement { node_checks: vec![check("disk", error)], ..Announcement::default() };
 
     assert!(encode(&of("")).is_empty());
-    assert_eq!(Announcement::decode(&encode(&of("full"))), of("full"));
+    assert_eq!(decode(&encode(&of("full"))), of("full"));
 }
 
 #[test]
@@ -174,20 +162,4 @@ fn announced_result_of_a_node_check_overrides_the_slower_tag() {
         Vec::from_iter(with("disk,manual", "full").checks()),
         [check("disk", "full"), CheckResult { is_failing: true, ..check("manual", "") }]
     );
-}
-
-#[test]
-fn guard_applies_to_each_service_by_itself() {
-    let members = ["a 10.0.0.1 alive | web 80 tag=v1", "b 10.0.0.2 alive | db 1 | Web 80 tag=v2"];
-    let catalog = catalog_with_outages(&members, &["b 1 silent"]);
-    let instances = catalog.instances(|_, _| true);
-
-    let documents = instances.iter().map(instance_document);
-    let states: Vec<_> = documents.map(|it| format!("{} {} {}", it.id, it.status, it.available)).collect();
-    assert_eq!(states, ["web passing true", "db unreachable true", "Web unreachable false"]);
-
-    let summaries = service_documents(&instances).into_iter();
-    let counts: Vec<_> =
-        summaries.map(|it| format!("{} {}/{} {:?}", it.name, it.available, it.instances, it.tags)).collect();
-    assert_eq!(counts, ["db 1/1 {}", r#"web 1/2 {"v1", "v2"}"#]);
 }

@@ -10,21 +10,20 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use serfdom::MemberState;
-use serfdom::proto::serf::state::MEMBER_STATE_BYTES_MAX;
-use serfdom::proto::trees::CollectTree;
+use serfdom_proto::serf::state::{MEMBER_STATE_BYTES_MAX, MemberState};
+use serfdom_proto::trees::CollectTree;
 
 use super::announcement::{CHECKS_KEY, Records, is_record, part_of, without_texts};
 
 /// The number of a part, a key, and its new value.
-pub(crate) type PartChange = (u8, String, Option<Vec<u8>>);
+pub type PartChange = (u8, String, Option<Vec<u8>>);
 
 type Record<'a> = Option<Cow<'a, [u8]>>;
 
 /// The part of a placement that depends on earlier changes, and not only on the records.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct Layout {
+pub struct Layout {
     /// Whether the further parts have the records.
     is_split: bool,
     /// The keys that have a copy in part 0.
@@ -32,7 +31,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    pub(crate) fn of(state: &MemberState) -> Self {
+    pub fn of(state: &MemberState) -> Self {
         if !is_split(state) {
             return Self::default();
         }
@@ -41,13 +40,13 @@ impl Layout {
 }
 
 /// The changes that fill an empty member state with these records, each in the place that it had before a restart.
-pub(crate) fn place_first(records: &Records, earlier: &Layout) -> Vec<PartChange> {
+pub fn place_first(records: &Records, earlier: &Layout) -> Vec<PartChange> {
     place_after(&MemberState::default(), records, earlier)
 }
 
 /// The changes of the member state that put these records into effect. The work does not grow beyond that for a full
 /// part 0, except once, when the records no longer fit into it.
-pub(crate) fn place(state: &MemberState, records: &Records) -> Vec<PartChange> {
+pub fn place(state: &MemberState, records: &Records) -> Vec<PartChange> {
     place_after(state, records, &Layout::default())
 }
 

@@ -3,21 +3,23 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
-use serfdom::{Member, Status};
-use serfdom_client::message::Condition;
+use serfdom_proto::serf::state::MemberState;
+use serfdom_proto::serf::{Member, Status};
 use serfdom_proto::swim::Rng;
+use serfdom_proto::wire::msgpack::{Dialect, Writer};
 use serfdom_proto::wire::tags::encode_pairs;
 
-use super::catalog::Catalog;
-use super::locality::Locality;
-use super::node::Node;
-use super::outages::Outages;
-use super::service::announcement::Announcement;
-use super::service::{CheckResult, Service};
+use crate::catalog::Catalog;
+use crate::locality::Locality;
+use crate::node::Node;
+use crate::outages::Outage;
+use crate::service::announcement::{AnnouncedState, Announcement, Records};
+use crate::service::{CheckResult, Service};
 
 /// Creates a member from `NAME IP STATUS KEY=VALUE...`.
-pub(crate) fn member(line: &str) -> Member {
+pub fn member(line: &str) -> Member {
     let words: Vec<_> = line.split(' ').collect();
     let ip: IpAddr = words[1].parse().expect("an address");
     let statuses = [Status::Alive, Status::Leaving, Status::Left, Status::Failed];
@@ -33,12 +35,12 @@ pub(crate) fn member(line: &str) -> Member {
 }
 
 /// Creates a catalog whose local node is `a`, from lines for [`node`].
-pub(crate) fn catalog(lines: &[impl AsRef<str>]) -> Arc<Catalog> {
+pub fn catalog(lines: &[impl AsRef<str>]) -> Arc<Catalog> {
     catalog_with_outages(lines, &[])
 }
 
 /// Like [`catalog`], with unreachable members as for [`outages`].
-pub(crate) fn catalog_with_outages(lines: &[impl AsRef<str>], unreachable: &[&str]) -> Arc<Catalog> {
+pub fn catalog_with_outages(lines: &[impl AsRef<str>], unreachable: &[&str]) -> Arc<Catalog> {
     let outages = outages(unreachable);
     let nodes = lines.iter().map(|line| {
         let mut node = node(line.as_ref());
@@ -49,13 +51,13 @@ pub(crate) fn catalog_with_outages(lines: &[impl AsRef<str>], unreachable: &[&st
 }
 
 /// The zone `z1` of the site `ams`, with failover to `fra` and `lon`.
-pub(crate) fn locality() -> Locality {
+pub fn locality() -> Locality {
     let failover = vec!["fra".into(), "lon".into()];
     Locality { site: Some("ams".into()), zone: Some("z1".into()), failover, minimum: 1 }
 }
 
 /// Creates a node from a line for [`member`], followed by ` | SERVICE` for each of its services; see [`service`].
-pub(crate) fn node(line: &str) -> Node {
+pub fn node(line: &str) -> Node {
     let mut parts = line.split(" | ");
     let node = Node::of(&member(parts.next().expect("a member"))).expect("an address");
     node.with_announcement(Announcement {
@@ -66,7 +68,7 @@ pub(crate) fn node(line: &str) -> Node {
 
 /// Creates a service from `NAME PORT`, and any of `failing`, `drained`, `id=`, `address=`, `weight=`, `tag=` and
 /// `KEY=VALUE` for metadata.
-pub(crate) fn service(line: &str) -> Service {
+pub fn service(line: &str) -> Service {
     let words: Vec<_> = line.split(' ').collect();
     let mut service = Service::new(words[0], words[1].parse().expect("a port"));
     let (mut tags, mut meta) = (Vec::new(), BTreeMap::new());
@@ -94,22 +96,18 @@ pub(crate) fn service(line: &str) -> Service {
 }
 
 /// Creates unreachable members from lines of `NAME SECONDS_SINCE_1970 CAUSE`.
-pub(crate) fn outages(lines: &[&str]) -> Outages {
-    let mut conditions = Vec::new();
+pub fn outages(lines: &[&str]) -> BTreeMap<String, Outage> {
+    let mut outages = BTreeMap::new();
     for line in lines {
         let words: Vec<_> = line.split(' ').collect();
-        let mut condition = Condition::default();
-        condition.is_unreachable = true;
-        condition.since = words[1].parse::<u64>().expect("a number") * 1000;
-        condition.cause = words[2].into();
-        condition.reason = words[2].into();
-        conditions.push((words[0], condition));
+        let since = UNIX_EPOCH + Duration::from_secs(words[1].parse().expect("a number"));
+        outages.insert(words[0].into(), Outage::new(since, words[2], words[2].into()));
     }
-    Outages::of_records(&conditions.into_iter().collect())
+    outages
 }
 
 /// A random line for [`node`]. Its few names, addresses and tags often collide.
-pub(crate) fn random_line(rng: &mut Rng) -> String {
+pub fn random_line(rng: &mut Rng) -> String {
     let mut pick = |choices: &[&'static str]| choices[rng.below(choices.len())];
     let parts = [
         pick(&["a", "b", "B", "c", "web", "Web", "WEB", "x.y", "z.y", "y"]),
@@ -121,4 +119,21 @@ pub(crate) fn random_line(rng: &mut Rng) -> String {
         pick(&["", " | web 80", " | web 80 failing", " | Web 80 tag=v2 weight=5", " | web 80 drained"]),
     ];
     parts.concat()
+}
+
+/// A state that has these records in its first part.
+pub fn member_state(records: &Records) -> MemberState {
+    let mut bytes = Vec::new();
+    let mut writer = Writer::new(&mut bytes, Dialect::Gossip);
+    for (key, value) in records {
+        let Some(value) = value else { continue };
+        writer.str(key.as_bytes());
+        writer.str(value);
+    }
+    MemberState::from_bytes(&bytes).expect("within the limits")
+}
+
+/// What a node without roles reads in a state.
+pub fn decode(state: &MemberState) -> Announcement {
+    AnnouncedState::new(state.clone(), None).decode()
 }

@@ -9,30 +9,30 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom::proto::serf::Readiness;
-use serfdom::{Member, Name};
+use serfdom_proto::serf::{Member, Readiness};
+use serfdom_proto::swim::Name;
+use serfdom_proto::text::lossy;
 
-pub(crate) use self::editor::Editor;
-pub(crate) use self::slots::Slot;
+pub use self::editor::Editor;
+pub use self::slots::Slot;
 use self::slots::Slots;
-use super::instance::{Instance, withdraw_unreachable};
-use super::locality::Locality;
-use super::node::Node;
-use super::selector::Selector;
-use super::service::Service;
-use crate::support::text::lossy;
+use crate::instance::{Instance, withdraw_unreachable};
+use crate::locality::Locality;
+use crate::node::Node;
+use crate::selector::Selector;
+use crate::service::Service;
 
 /// The reason for the operator while the agent has no full member list.
 pub const AWAITS_JOIN: &str = "the agent has found no other member yet";
 /// The reason for the operator while the agent has its members, but not their services.
-pub(crate) const AWAITS_SERVICES: &str = "the agent has not received the services of its cluster yet";
+pub const AWAITS_SERVICES: &str = "the agent has not received the services of its cluster yet";
 
 /// Estimated round-trip times from the local node, by member name.
 pub type RoundTrips = HashMap<String, Duration>;
 
 /// The members of a cluster at one time, with their services. Versions share the nodes that have not changed.
 #[derive(Clone, Debug)]
-pub(crate) struct Catalog {
+pub struct Catalog {
     local: String,
     slots: Slots,
     /// The slots of all nodes, sorted by name.
@@ -56,15 +56,11 @@ impl Catalog {
     }
 
     /// Builds a catalog of members without announced services.
-    pub(crate) fn new(local: String, members: &[Member], awaits_join: bool) -> Arc<Self> {
+    pub fn new(local: String, members: &[Member], awaits_join: bool) -> Arc<Self> {
         Self::of_nodes(local, members.iter().filter_map(Node::of), awaits_join)
     }
 
-    pub(crate) fn of_nodes(
-        local: String,
-        nodes: impl IntoIterator<Item = Node>,
-        awaits_join: bool,
-    ) -> Arc<Self> {
+    pub fn of_nodes(local: String, nodes: impl IntoIterator<Item = Node>, awaits_join: bool) -> Arc<Self> {
         let mut editor = Editor::new(local);
         editor.set_readiness(if awaits_join { Readiness::Joining } else { Readiness::HasState });
         for node in nodes {
@@ -74,37 +70,37 @@ impl Catalog {
     }
 
     /// The same nodes, as an agent in another place sees them.
-    pub(crate) fn with_locality(&self, locality: Arc<Locality>) -> Arc<Self> {
+    pub fn with_locality(&self, locality: Arc<Locality>) -> Arc<Self> {
         Arc::new(Self { locality, ..self.clone() })
     }
 
     /// Where the local node is. A reload can change it, which [`Self::changes_since`] does not report.
-    pub(crate) fn locality(&self) -> &Locality {
+    pub fn locality(&self) -> &Locality {
         &self.locality
     }
 
     /// The name of the local node.
-    pub(crate) fn local_name(&self) -> &str {
+    pub fn local_name(&self) -> &str {
         &self.local
     }
 
-    pub(crate) fn local_node(&self) -> Option<&Node> {
+    pub fn local_node(&self) -> Option<&Node> {
         let position = self.order.binary_search_by(|&slot| self.node(slot).name.cmp(&self.local)).ok()?;
         Some(self.node(self.order[position]))
     }
 
     /// All members that have an IP address, with any status, sorted by name.
-    pub(crate) fn nodes(&self) -> impl ExactSizeIterator<Item = &Node> + Clone {
+    pub fn nodes(&self) -> impl ExactSizeIterator<Item = &Node> + Clone {
         self.order.iter().map(|&slot| self.node(slot))
     }
 
     /// The [available](Node::is_available) members that match the selector, unreachable ones included.
-    pub(crate) fn available<'a>(&'a self, selector: &'a Selector) -> impl Iterator<Item = &'a Node> {
-        self.nodes().filter(|node| node.is_available() && selector.selects(node))
+    pub fn available<'a>(&'a self, selector: &'a Selector) -> impl Iterator<Item = &'a Node> {
+        self.nodes().filter(|node| node.is_available() && node.matches(selector))
     }
 
     /// The selected instances with any status, sorted by member. The guard applies to each service of the selection.
-    pub(crate) fn instances(&self, is_selected: impl Fn(&Node, &Service) -> bool) -> Vec<Instance<'_>> {
+    pub fn instances(&self, is_selected: impl Fn(&Node, &Service) -> bool) -> Vec<Instance<'_>> {
         let all = self.nodes().flat_map(Instance::all_of);
         let mut selection: Vec<_> =
             all.filter(|instance| is_selected(instance.node, instance.service)).collect();
@@ -114,39 +110,39 @@ impl Catalog {
     }
 
     /// Those of [`Self::instances`] that are in the group in use of their service.
-    pub(crate) fn local_instances(&self, is_selected: impl Fn(&Node, &Service) -> bool) -> Vec<Instance<'_>> {
+    pub fn local_instances(&self, is_selected: impl Fn(&Node, &Service) -> bool) -> Vec<Instance<'_>> {
         let mut selection = self.instances(is_selected);
         self.locality.retain_local(&mut selection);
         selection
     }
 
-    pub(crate) fn readiness(&self) -> Readiness {
+    pub fn readiness(&self) -> Readiness {
         self.readiness
     }
 
     /// Whether the agent has no full member list of its cluster yet. The nodes may then be incomplete.
-    pub(crate) fn awaits_join(&self) -> bool {
+    pub fn awaits_join(&self) -> bool {
         self.readiness < Readiness::HasMembers
     }
 
     /// Whether the catalog has all members with all their services.
-    pub(crate) fn is_complete(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.readiness >= Readiness::HasMemberStates
     }
 
     /// Whether the agent has stopped waiting for the rest of its cluster. It then answers for what the catalog has, but
     /// must not deny that anything else exists.
-    pub(crate) fn is_partial(&self) -> bool {
+    pub fn is_partial(&self) -> bool {
         self.is_partial
     }
 
     /// Whether clients may get the services. An empty partial list would only make them drop what they have.
-    pub(crate) fn serves_services(&self) -> bool {
+    pub fn serves_services(&self) -> bool {
         self.is_complete() || (self.is_partial && self.nodes().any(|node| !node.services.is_empty()))
     }
 
     /// Whether the agent cannot tell if there is an instance with this name and these tags.
-    pub(crate) fn may_lack_service(&self, name: Option<&str>, tags: &[String]) -> bool {
+    pub fn may_lack_service(&self, name: Option<&str>, tags: &[String]) -> bool {
         let is_selected = |service: &Service| {
             name.is_none_or(|name| service.has_name(name)) && tags.iter().all(|tag| service.has_tag(tag))
         };
@@ -157,17 +153,17 @@ impl Catalog {
     }
 
     /// The slots of [`Self::nodes`].
-    pub(crate) fn slots(&self) -> &[Slot] {
+    pub fn slots(&self) -> &[Slot] {
         &self.order
     }
 
     /// The node in a slot, if there is one.
-    pub(crate) fn at(&self, slot: Slot) -> Option<&Arc<Node>> {
+    pub fn at(&self, slot: Slot) -> Option<&Arc<Node>> {
         self.slots.get(slot)
     }
 
     /// The slots whose node was added, changed or removed since an older version. It takes microseconds.
-    pub(crate) fn changes_since(&self, older: &Self) -> Vec<Slot> {
+    pub fn changes_since(&self, older: &Self) -> Vec<Slot> {
         self.slots.differences(&older.slots)
     }
 
@@ -186,7 +182,7 @@ impl Catalog {
 }
 
 /// The round-trip time from the node `local` to a member, if there is an estimate.
-pub(crate) fn round_trip(local: &str, member: &str, round_trips: &RoundTrips) -> Option<Duration> {
+pub fn round_trip(local: &str, member: &str, round_trips: &RoundTrips) -> Option<Duration> {
     if member == local {
         return Some(Duration::ZERO);
     }

@@ -1,6 +1,9 @@
 //! Escapes the text of peers and clients for logs, errors and terminals.
 
-use serfdom_proto::swim::{LoggedName, is_interpreted};
+use alloc::format;
+use alloc::string::{String, ToString};
+
+use crate::swim::{LoggedName, is_interpreted};
 
 /// Returns the bytes in double quotes. Escapes invisible characters and invalid UTF-8, as Go does.
 pub fn quote(bytes: &[u8]) -> String {
@@ -41,6 +44,16 @@ pub fn printable(text: &str) -> String {
 /// Formats the name of a member, event or query for the log: escaped, and cut after 128 bytes.
 pub fn logged_name(name: &[u8]) -> String {
     printable(&LoggedName(name).to_string())
+}
+
+/// Converts bytes to text. As in Go, each byte of invalid UTF-8 becomes U+FFFD.
+pub fn lossy(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text += chunk.valid();
+        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    text
 }
 
 fn escaped(character: char) -> String {

@@ -3,78 +3,73 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serfdom::Status;
-use serfdom_client::remote::health::HealthStatus::{
-    self, Drained, Failed, Failing, Leaving, Passing, Unreachable,
-};
+use serfdom_proto::serf::Status;
 
-use super::node::Node;
-use super::outages::withdrawn;
-use super::service::Service;
+use crate::health::HealthStatus::{self, Drained, Failed, Failing, Leaving, Passing, Unreachable};
+use crate::node::Node;
+use crate::outages::withdrawn;
+use crate::service::Service;
 
 /// One service of one member.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Instance<'a> {
-    pub(crate) node: &'a Node,
-    pub(crate) service: &'a Service,
+pub struct Instance<'a> {
+    pub node: &'a Node,
+    pub service: &'a Service,
     /// Whether its member is unreachable, and the guard lets it leave the selection.
     is_withdrawn: bool,
 }
 
 impl<'a> Instance<'a> {
     /// The instances of a member, without the guard. A member that has left has none.
-    pub(crate) fn all_of(node: &'a Node) -> impl Iterator<Item = Self> {
+    pub fn all_of(node: &'a Node) -> impl Iterator<Item = Self> {
         Self::of(node, node.services.iter().map(Arc::as_ref))
     }
 
     /// Like [`Self::all_of`], for some of its services.
-    pub(crate) fn of(
-        node: &'a Node,
-        services: impl IntoIterator<Item = &'a Service>,
-    ) -> impl Iterator<Item = Self> {
+    pub fn of(node: &'a Node, services: impl IntoIterator<Item = &'a Service>) -> impl Iterator<Item = Self> {
         let services = (node.status != Status::Left).then_some(services).into_iter().flatten();
         services.map(move |service| Self { node, service, is_withdrawn: false })
     }
 
     /// The free address, the host name, or else the IP address. It can be any text.
-    pub(crate) fn address(&self) -> String {
+    pub fn address(&self) -> String {
         self.service.free_address().map_or_else(|| self.service.address_on(self.node.ip), str::to_owned)
     }
 
     /// `HOST:PORT`, or `None` for a service without a port or with a free address.
-    pub(crate) fn endpoint(&self) -> Option<String> {
+    pub fn endpoint(&self) -> Option<String> {
         if self.service.free_address().is_some() { None } else { self.service.endpoint_on(self.node.ip) }
     }
 
     /// The current weight for a proxy. The weight 0 is the smallest share in DNS, but an error in nginx.
-    pub(crate) fn weight(&self) -> u16 {
+    pub fn weight(&self) -> u16 {
         current_weight(self.node, self.service).max(1)
     }
 
     /// The first reason why the instance should receive no traffic.
-    pub(crate) fn status(&self) -> HealthStatus {
+    pub fn status(&self) -> HealthStatus {
         let verdict = self.node.verdict_of(self.service);
         verdict.first(&[Failed, Leaving, Drained, Failing, Unreachable]).unwrap_or(Passing)
     }
 
     /// Whether the instance is available, unless its member is unreachable.
-    pub(crate) fn is_in_service(&self) -> bool {
+    pub fn is_in_service(&self) -> bool {
         self.node.verdict_of(self.service).is_in_service()
     }
 
     /// Whether service discovery publishes the instance in the selection that it is from.
-    pub(crate) fn is_available(&self) -> bool {
+    pub fn is_available(&self) -> bool {
         self.is_in_service() && !self.is_withdrawn
     }
 }
 
 /// The weight of a service on this member, which depends on whether a check warns.
-pub(crate) fn current_weight(node: &Node, service: &Service) -> u16 {
+pub fn current_weight(node: &Node, service: &Service) -> u16 {
     if node.warns_of(service) { service.warning_weight() } else { service.weight }
 }
 
 /// Applies the guard against unreachable members to each service of a selection, which is sorted by member.
-pub(crate) fn withdraw_unreachable(selection: &mut [Instance<'_>]) {
+pub fn withdraw_unreachable(selection: &mut [Instance<'_>]) {
     if selection.iter().all(|instance| instance.node.outage.is_none()) {
         return;
     }

@@ -1,16 +1,17 @@
 //! What an agent announces in its member state. `src/README.md` describes the format.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serfdom::MemberState;
+use serfdom_proto::serf::state::MemberState;
+use serfdom_proto::serf::trust::{Right, Role};
+use serfdom_proto::text::{logged_name, printable};
 
 use super::details::Details;
 use super::{CheckResult, CheckStatus, InvalidService, Service, Strictness};
-use crate::model::names::stable_hash;
-use crate::support::text::{logged_name, printable};
+use crate::names::stable_hash;
 
 /// The key of a service is this prefix and its ID.
 const SERVICE_PREFIX: &str = "serfdom:service:";
@@ -19,30 +20,41 @@ pub(super) const CHECKS_KEY: &str = "serfdom:checks";
 /// The key of the reason why the node is drained.
 const DRAIN_KEY: &str = "serfdom:drain";
 /// Maximum length of the error of a check in bytes. With it, most services still fit into one datagram.
-pub(crate) const ERROR_MAX: usize = 256;
+pub const ERROR_MAX: usize = 256;
 /// Maximum length of the reason of a drain, in bytes. A text of 200 bytes fits with the host name of its sender.
-pub(crate) const DRAIN_REASON_MAX: usize = 512;
+pub const DRAIN_REASON_MAX: usize = 512;
 
 /// Changed records by key. `None` removes one.
-pub(crate) type Records = BTreeMap<String, Option<Vec<u8>>>;
+pub type Records = BTreeMap<String, Option<Vec<u8>>>;
 /// What is wrong with each record that a reader leaves out, by key.
-pub(crate) type Problems = BTreeMap<String, String>;
+pub type Problems = BTreeMap<String, Problem>;
+
+/// The state of a member, with the role that limits what it may announce. Every reader of services starts from one, so
+/// none can forget the role. It shares its bytes with the node, and a decoded copy takes several times as much memory.
+#[derive(Clone, Debug, Default)]
+pub struct AnnouncedState {
+    state: MemberState,
+    role: Option<Role>,
+}
 
 /// The services of a member, and the results of the checks of its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-pub(crate) struct Announcement {
+pub struct Announcement {
     /// Sorted by ID.
-    pub(crate) services: Vec<Arc<Service>>,
-    pub(crate) node_checks: Vec<CheckResult>,
+    pub services: Vec<Arc<Service>>,
+    pub node_checks: Vec<CheckResult>,
     /// Why the node is drained. It may be empty.
-    pub(crate) drain_reason: String,
+    pub drain_reason: String,
 }
 
 /// Why a record of a member is left out.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Problem {
+pub enum Problem {
     #[error("service '{}' is ignored: {source}", logged_name(.id.as_bytes()))]
     Service { id: String, source: InvalidRecord },
+    /// The text is the name of the service.
+    #[error("its role does not allow the service '{}'", logged_name(.0.as_bytes()))]
+    BeyondRole(String),
     #[error("the results of its checks are malformed")]
     Checks,
     #[error("the reason of its drain is malformed")]
@@ -51,7 +63,7 @@ pub(crate) enum Problem {
 
 /// Why the record of a member's service is left out.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum InvalidRecord {
+pub enum InvalidRecord {
     #[error("{}", shortened(.0))]
     Malformed(serde_json::Error),
     #[error("its record has another ID")]
@@ -60,47 +72,91 @@ pub(crate) enum InvalidRecord {
     Service(#[from] InvalidService),
 }
 
+impl AnnouncedState {
+    /// `role` is `None` on a node that enforces no roles.
+    pub fn new(state: MemberState, role: Option<Role>) -> Self {
+        Self { state, role }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.state.is_empty()
+    }
+
+    /// Whether the further part for the service with this ID has arrived.
+    pub fn has_part_of(&self, id: &str) -> bool {
+        self.state.part(part_of(&service_key(id))).is_some()
+    }
+
+    /// Leaves out the records that are invalid or beyond the role.
+    pub fn decode(&self) -> Announcement {
+        let mut announcement = Announcement::default();
+        announcement.follow(&Self::default(), self, &mut Problems::new());
+        announcement
+    }
+
+    /// What [`Self::decode`] leaves out.
+    pub fn problems(&self) -> Problems {
+        let mut problems = Problems::new();
+        Announcement::default().follow(&Self::default(), self, &mut problems);
+        problems
+    }
+
+    /// Like [`Self::decode`], without the services.
+    pub fn decode_node(&self) -> Announcement {
+        self.decode_keys([CHECKS_KEY, DRAIN_KEY])
+    }
+
+    /// Reads only the records that may differ from an earlier state: as they were, and as they are.
+    pub fn decode_changes(&self, before: &Self) -> [Announcement; 2] {
+        let changes = self.changes_since(before);
+
+        let mut new = Announcement::default();
+        for (key, record) in &changes {
+            let _ = new.apply(key, *record, self.role.as_ref());
+        }
+        [before.decode_keys(changes.into_keys()), new]
+    }
+
+    fn decode_keys<'a>(&self, keys: impl IntoIterator<Item = &'a str>) -> Announcement {
+        let mut announcement = Announcement::default();
+        for key in keys {
+            let _ = announcement.apply(key, record_of(&self.state, key), self.role.as_ref());
+        }
+        announcement
+    }
+
+    /// Another role may allow other services, so all records then count as changed.
+    fn changes_since<'a>(&'a self, before: &'a Self) -> BTreeMap<&'a str, Option<&'a [u8]>> {
+        static EMPTY: LazyLock<MemberState> = LazyLock::new(MemberState::default);
+
+        let mut changes = changed_records(&before.state, &self.state);
+        if before.role != self.role && !before.is_empty() {
+            changes.extend(changed_records(&EMPTY, &self.state));
+        }
+        changes
+    }
+}
+
 impl Announcement {
-    /// Reads the state of a member. It leaves out invalid records.
-    pub(crate) fn decode(state: &MemberState) -> Self {
-        let mut announcement = Self::default();
-        announcement.follow(&MemberState::default(), state, &mut Problems::new());
-        announcement
-    }
-
-    /// Reads only the records that differ between two states: as they were, and as they are.
-    pub(crate) fn decode_changes(before: &MemberState, after: &MemberState) -> [Self; 2] {
-        let (mut old, mut new) = (Self::default(), Self::default());
-        for (key, record) in changed_records(before, after) {
-            let _ = old.apply(key, record_of(before, key));
-            let _ = new.apply(key, record);
-        }
-        [old, new]
-    }
-
-    /// Reads a state without its services.
-    pub(crate) fn decode_node(state: &MemberState) -> Self {
-        let mut announcement = Self::default();
-        for key in [CHECKS_KEY, DRAIN_KEY] {
-            let _ = announcement.apply(key, record_of(state, key));
-        }
-        announcement
-    }
-
     /// Turns the announcement and the problems of one state into those of a later one. Other services stay shared.
-    pub(crate) fn follow(&mut self, before: &MemberState, after: &MemberState, problems: &mut Problems) {
-        for (key, record) in changed_records(before, after) {
-            match self.apply(key, record) {
+    pub(crate) fn follow(
+        &mut self,
+        before: &AnnouncedState,
+        after: &AnnouncedState,
+        problems: &mut Problems,
+    ) {
+        for (key, record) in after.changes_since(before) {
+            match self.apply(key, record, after.role.as_ref()) {
                 Ok(()) => problems.remove(key),
-                Err(problem) => problems.insert(key.to_owned(), problem.to_string()),
+                Err(problem) => problems.insert(key.to_owned(), problem),
             };
         }
     }
 
-    /// An invalid record has the effect of a missing one.
-    pub(crate) fn apply(&mut self, key: &str, record: Option<&[u8]>) -> Result<(), Problem> {
+    /// Admits and decodes one record. One that is refused has the effect of a missing one.
+    pub fn apply(&mut self, key: &str, record: Option<&[u8]>, role: Option<&Role>) -> Result<(), Problem> {
         if let Some(id) = key.strip_prefix(SERVICE_PREFIX) {
-            self.apply_service(id, record).map_err(|source| Problem::Service { id: id.to_owned(), source })
+            self.apply_service(id, record, role)
         } else if key == CHECKS_KEY {
             decode_into(&mut self.node_checks, record).map_err(|_| Problem::Checks)
         } else if key == DRAIN_KEY {
@@ -110,20 +166,25 @@ impl Announcement {
         }
     }
 
-    fn apply_service(&mut self, id: &str, record: Option<&[u8]>) -> Result<(), InvalidRecord> {
+    fn apply_service(&mut self, id: &str, record: Option<&[u8]>, role: Option<&Role>) -> Result<(), Problem> {
         let position = self.services.partition_point(|service| service.id.as_str() < id);
         if self.services.get(position).is_some_and(|service| service.id == id) {
             self.services.remove(position);
         }
 
-        if let Some(record) = record {
-            self.services.insert(position, Arc::new(decode_service(id, record)?));
+        let Some(record) = record else { return Ok(()) };
+        let service =
+            decode_service(id, record).map_err(|source| Problem::Service { id: id.to_owned(), source })?;
+        if !is_allowed(&service.name, role) {
+            return Err(Problem::BeyondRole(service.name.into()));
         }
+
+        self.services.insert(position, Arc::new(service));
         Ok(())
     }
 
     /// The part of the announcement that decides which instances are available.
-    pub(crate) fn without_errors(mut self) -> Self {
+    pub fn without_errors(mut self) -> Self {
         clear_errors(&mut self.node_checks);
         for service in &mut self.services {
             if service.checks.iter().any(|check| !check.error.is_empty()) {
@@ -134,8 +195,13 @@ impl Announcement {
     }
 }
 
+/// Whether a member may announce a service with this name. `role` is `None` on a node that enforces no roles.
+pub fn is_allowed(service: &str, role: Option<&Role>) -> bool {
+    role.is_none_or(|role| role.allows(Right::Service, service.as_bytes()))
+}
+
 /// The key and the record of a service. Its errors are shortened.
-pub(crate) fn service_record(id: &str, service: Option<Service>) -> (String, Option<Vec<u8>>) {
+pub fn service_record(id: &str, service: Option<Service>) -> (String, Option<Vec<u8>>) {
     let encode = |mut service: Service| {
         shorten_errors(&mut service.checks);
         json(&service)
@@ -143,13 +209,13 @@ pub(crate) fn service_record(id: &str, service: Option<Service>) -> (String, Opt
     (service_key(id), service.map(encode))
 }
 
-pub(crate) fn service_key(id: &str) -> String {
+pub fn service_key(id: &str) -> String {
     format!("{SERVICE_PREFIX}{id}")
 }
 
 /// The key and the record of the node's checks. Without services it exists only while one fails, so the node has no
 /// state at rest.
-pub(crate) fn checks_record(mut checks: Vec<CheckResult>, has_services: bool) -> (String, Option<Vec<u8>>) {
+pub fn checks_record(mut checks: Vec<CheckResult>, has_services: bool) -> (String, Option<Vec<u8>>) {
     shorten_errors(&mut checks);
     let has_checks = !checks.is_empty() && (has_services || checks.iter().any(|check| check.is_failing));
 
@@ -157,7 +223,7 @@ pub(crate) fn checks_record(mut checks: Vec<CheckResult>, has_services: bool) ->
 }
 
 /// The records of the node.
-pub(crate) fn node_records(checks: Vec<CheckResult>, drain_reason: &str, has_services: bool) -> Records {
+pub fn node_records(checks: Vec<CheckResult>, drain_reason: &str, has_services: bool) -> Records {
     Records::from([
         checks_record(checks, has_services),
         (DRAIN_KEY.to_owned(), (!drain_reason.is_empty()).then(|| json(&drain_reason))),
@@ -189,7 +255,7 @@ pub(super) fn is_record(key: &str) -> bool {
 }
 
 /// The further part that has the record of a key. All versions must agree on it.
-pub(crate) fn part_of(key: &str) -> u8 {
+pub fn part_of(key: &str) -> u8 {
     1 + (stable_hash(&[key.as_bytes()]) % 255) as u8
 }
 

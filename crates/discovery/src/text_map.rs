@@ -4,28 +4,28 @@ use std::collections::BTreeMap;
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize, Serializer};
-use serfdom::proto::trees::CollectTree;
+use serfdom_proto::trees::CollectTree;
 
 /// The pairs, sorted by key. Three short pairs take one allocation, and a fifth of the memory of a tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "BTreeMap<String, String>")]
-pub(crate) struct TextMap(Box<[(CompactString, CompactString)]>);
+pub struct TextMap(Box<[(CompactString, CompactString)]>);
 
 impl TextMap {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+    pub fn get(&self, key: &str) -> Option<&str> {
         let position = self.0.binary_search_by(|(other, _)| other.as_str().cmp(key)).ok()?;
         Some(&self.0[position].1)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
         self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    pub(crate) fn to_map(&self) -> BTreeMap<String, String> {
+    pub fn to_map(&self) -> BTreeMap<String, String> {
         self.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect_tree()
     }
 }

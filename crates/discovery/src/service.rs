@@ -1,8 +1,8 @@
 //! A service as its member announces it, and the rules for its fields.
 
-pub(crate) mod announcement;
-pub(crate) mod details;
-pub(crate) mod placement;
+pub mod announcement;
+pub mod details;
+pub mod placement;
 #[cfg(test)]
 mod tests;
 
@@ -11,76 +11,78 @@ use std::ops::Not;
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
-use serfdom_client::remote::health::HealthStatus;
-pub(crate) use serfdom_client::remote::services::WEIGHT_DEFAULT;
+use serfdom_proto::text::logged_name;
 
 use self::details::{CheckDetails, Details, is_host};
-use super::names::{LABEL_MAX, derive_name};
-use super::tags::{has_control_character, parse_port};
-use super::text_map::TextMap;
-use crate::support::text::logged_name;
+use crate::health::HealthStatus;
+use crate::names::{LABEL_MAX, derive_name};
+use crate::tags::{has_control_character, parse_port};
+use crate::text_map::TextMap;
+
+/// The weight of a service that sets none.
+pub const WEIGHT_DEFAULT: u16 = 1;
 
 /// The tag that makes a member an instance of a service, together with the tag `port`.
-pub(crate) const SERVICE_TAG: &str = "service";
+pub const SERVICE_TAG: &str = "service";
 /// Maximum length of an ID in bytes. It has room for a host name, a container ID and a port.
-pub(crate) const ID_MAX: usize = 256;
+pub const ID_MAX: usize = 256;
 /// Maximum length of a name or an ID of Consul's clients, in bytes. The key of the announcement has no room for more.
 const FREE_NAME_MAX: usize = 496;
 /// The error of a check that fails because its first attempt has not ended.
-pub(crate) const NO_RESULT: &str = "no result yet";
+pub const NO_RESULT: &str = "no result yet";
 
 /// One service of a member, with the results of its checks. Readers ignore fields that later versions add.
 ///
 /// Each agent keeps the services of all members. So short texts are stored inline, without an allocation.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-pub(crate) struct Service {
+pub struct Service {
     /// Any text. It is unique on its member.
-    pub(crate) id: CompactString,
+    pub id: CompactString,
     /// Any text. Its ASCII letters match in any case.
-    pub(crate) name: CompactString,
+    pub name: CompactString,
     /// 0 if it has none.
-    pub(crate) port: u16,
+    pub port: u16,
     /// `None` for the address of the member, for [`Self::host`] and for [`Self::free_address`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) address: Option<IpAddr>,
-    pub(crate) weight: u16,
+    pub address: Option<IpAddr>,
+    pub weight: u16,
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
-    pub(crate) tags: Box<[CompactString]>,
+    pub tags: Box<[CompactString]>,
     #[serde(default, skip_serializing_if = "TextMap::is_empty")]
-    pub(crate) meta: TextMap,
+    pub meta: TextMap,
     /// Whether this service alone is drained.
     #[serde(default, rename = "drained", skip_serializing_if = "Not::not")]
-    pub(crate) is_drained: bool,
+    pub is_drained: bool,
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
-    pub(crate) checks: Box<[CheckResult]>,
+    pub checks: Box<[CheckResult]>,
     /// The fields that most services lack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) details: Option<Box<Details>>,
+    pub details: Option<Box<Details>>,
     /// Whether it stands for the tags `service` and `port`.
     #[serde(skip)]
-    pub(crate) is_from_tags: bool,
+    pub is_from_tags: bool,
 }
 
 /// The state of one check, as members announce it. [`Self::status`] has its two flags as one value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-pub(crate) struct CheckResult {
-    pub(crate) name: CompactString,
+pub struct CheckResult {
+    pub name: CompactString,
     #[serde(default, rename = "failing", skip_serializing_if = "Not::not")]
-    pub(crate) is_failing: bool,
+    pub is_failing: bool,
     /// Whether it warns. The service stays available.
     #[serde(default, rename = "warning", skip_serializing_if = "Not::not")]
-    pub(crate) is_warning: bool,
+    pub is_warning: bool,
     /// The last error of a check that fails or warns. With details, also the output while it passes. It may be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(crate) error: String,
+    pub error: String,
     /// The fields that most checks lack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) details: Option<Box<CheckDetails>>,
+    pub details: Option<Box<CheckDetails>>,
 }
 
 /// The status of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CheckStatus {
+pub enum CheckStatus {
     Passing,
     /// The service stays available.
     Warning,
@@ -89,7 +91,7 @@ pub(crate) enum CheckStatus {
 
 /// What the texts and the port of a service may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Strictness {
+pub enum Strictness {
     /// The name is one DNS label, and the service has a port.
     Strict,
     /// The texts are as free as in Consul, and the port may be 0. Every announced service meets this.
@@ -98,7 +100,7 @@ pub(crate) enum Strictness {
 
 /// What is wrong with a service.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum InvalidService {
+pub enum InvalidService {
     #[error(
         "'name' is '{}', which is not valid in DNS; use 1 to {LABEL_MAX} letters, digits, '-' and '_', and \
          begin and end with a letter or a digit",
@@ -129,7 +131,7 @@ pub(crate) enum InvalidService {
 
 impl Service {
     /// A service whose ID is its name, without tags and checks.
-    pub(crate) fn new(name: &str, port: u16) -> Self {
+    pub fn new(name: &str, port: u16) -> Self {
         Self {
             id: name.into(),
             name: name.into(),
@@ -153,7 +155,7 @@ impl Service {
     }
 
     /// The rules for the services of this node and of its peers.
-    pub(crate) fn validate(&self, strictness: Strictness) -> Result<(), InvalidService> {
+    pub fn validate(&self, strictness: Strictness) -> Result<(), InvalidService> {
         match strictness {
             Strictness::Strict => self.validate_strictly()?,
             Strictness::Lenient => self.validate_leniently()?,
@@ -199,68 +201,68 @@ impl Service {
     }
 
     /// The name that all instances of a service share.
-    pub(crate) fn lower_name(&self) -> String {
+    pub fn lower_name(&self) -> String {
         self.name.as_str().to_ascii_lowercase()
     }
 
     /// The name in lower case, or a derived one if it would need quotes in a configuration file.
-    pub(crate) fn safe_name(&self) -> String {
+    pub fn safe_name(&self) -> String {
         let name = self.lower_name();
         if name.split('.').all(is_name) { name } else { derive_name(name.as_bytes(), "service") }
     }
 
     /// The ID, or a derived one if it would need quotes in a configuration file.
-    pub(crate) fn safe_id(&self) -> String {
+    pub fn safe_id(&self) -> String {
         if is_id(&self.id) { self.id.to_string() } else { derive_name(self.id.as_bytes(), "id") }
     }
 
-    pub(crate) fn has_name(&self, name: &str) -> bool {
+    pub fn has_name(&self, name: &str) -> bool {
         self.name.eq_ignore_ascii_case(name)
     }
 
     /// Tags match in any case, as they must in DNS.
-    pub(crate) fn has_tag(&self, tag: &str) -> bool {
+    pub fn has_tag(&self, tag: &str) -> bool {
         self.tags.iter().any(|own| own.eq_ignore_ascii_case(tag))
     }
 
-    pub(crate) fn is_failing(&self) -> bool {
+    pub fn is_failing(&self) -> bool {
         self.checks.iter().any(|check| check.is_failing)
     }
 
-    pub(crate) fn is_warning(&self) -> bool {
+    pub fn is_warning(&self) -> bool {
         self.checks.iter().any(|check| check.is_warning)
     }
 
-    pub(crate) fn details(&self) -> &Details {
+    pub fn details(&self) -> &Details {
         self.details.as_deref().unwrap_or(&details::NONE)
     }
 
-    pub(crate) fn port(&self) -> Option<u16> {
+    pub fn port(&self) -> Option<u16> {
         if self.port == 0 { None } else { Some(self.port) }
     }
 
     /// The address, if it is a host name.
-    pub(crate) fn host(&self) -> Option<&str> {
+    pub fn host(&self) -> Option<&str> {
         Some(self.details().host.as_str()).filter(|host| !host.is_empty() && is_host(host))
     }
 
     /// The address, if it is neither an IP address nor a host name, such as a URL. It can be any text.
-    pub(crate) fn free_address(&self) -> Option<&str> {
+    pub fn free_address(&self) -> Option<&str> {
         Some(self.details().host.as_str()).filter(|host| !host.is_empty() && !is_host(host))
     }
 
     /// Its own address of any kind. Empty if it has the address of its member.
-    pub(crate) fn address_text(&self) -> String {
+    pub fn address_text(&self) -> String {
         self.address.map_or_else(|| self.details().host.clone(), |ip| ip.to_string())
     }
 
     /// The host name or the IP address, on a member with this address. It is never the free address.
-    pub(crate) fn address_on(&self, member: IpAddr) -> String {
+    pub fn address_on(&self, member: IpAddr) -> String {
         self.host().map_or_else(|| self.address.unwrap_or(member).to_string(), str::to_owned)
     }
 
     /// `HOST:PORT` on a member with this address. `None` without a port.
-    pub(crate) fn endpoint_on(&self, member: IpAddr) -> Option<String> {
+    pub fn endpoint_on(&self, member: IpAddr) -> Option<String> {
         let port = self.port()?;
         Some(match self.host() {
             Some(host) => format!("{host}:{port}"),
@@ -269,13 +271,13 @@ impl Service {
     }
 
     /// The weight for operators. Unlike the field, it can be 0.
-    pub(crate) fn listed_weight(&self) -> u16 {
+    pub fn listed_weight(&self) -> u16 {
         self.details().weight_override.unwrap_or(self.weight)
     }
 
     /// Replaces the weight of the definition. The weight 0 becomes a drain: agents of 0.1.0 and nginx reject it, and
     /// clients of DNS would still send traffic.
-    pub(crate) fn override_weight(&mut self, weight: u16) {
+    pub fn override_weight(&mut self, weight: u16) {
         self.weight = weight.max(1);
 
         let details = self.details.get_or_insert_default();
@@ -292,32 +294,32 @@ impl Service {
     }
 
     /// The weight while a check warns.
-    pub(crate) fn warning_weight(&self) -> u16 {
+    pub fn warning_weight(&self) -> u16 {
         self.details().warning_weight.unwrap_or(WEIGHT_DEFAULT)
     }
 }
 
 impl CheckResult {
     /// Whether it fails only for lack of a result.
-    pub(crate) fn is_pending(&self) -> bool {
+    pub fn is_pending(&self) -> bool {
         self.is_failing && self.error == NO_RESULT
     }
 
     /// The name for people.
-    pub(crate) fn title(&self) -> &str {
+    pub fn title(&self) -> &str {
         self.details.as_ref().map_or(&self.name, |details| &details.title)
     }
 
-    pub(crate) fn notes(&self) -> &str {
+    pub fn notes(&self) -> &str {
         self.details.as_ref().map_or("", |details| &details.notes)
     }
 
     /// Empty for a check without details.
-    pub(crate) fn kind(&self) -> &str {
+    pub fn kind(&self) -> &str {
         self.details.as_ref().map_or("", |details| &details.kind)
     }
 
-    pub(crate) fn status(&self) -> CheckStatus {
+    pub fn status(&self) -> CheckStatus {
         if self.is_failing {
             CheckStatus::Failing
         } else if self.is_warning {
@@ -339,13 +341,13 @@ impl From<CheckStatus> for HealthStatus {
 }
 
 impl CheckStatus {
-    pub(crate) fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         HealthStatus::from(self).as_str()
     }
 }
 
 /// A name or an ID for a suggested command line, or the placeholder if a shell would interpret it.
-pub(crate) fn shell_word<'a>(text: &'a str, placeholder: &'a str) -> &'a str {
+pub fn shell_word<'a>(text: &'a str, placeholder: &'a str) -> &'a str {
     if is_id(text) { text } else { placeholder }
 }
 

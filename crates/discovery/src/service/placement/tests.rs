@@ -1,18 +1,36 @@
-//! What new and old agents see of the records of a real node.
+//! What new and old agents see of the records of a simulated node.
 
-use serfdom::{Config, Serf};
+use std::time::Duration;
+
+use serfdom_proto::serf::state::Write;
+use serfdom_proto::serf::{Command, Event, Outcome};
 use serfdom_proto::swim::Rng;
+use serfdom_sim::{Link, Sim};
 
 use super::*;
-use crate::model::service::announcement::{
-    Announcement, ERROR_MAX, Problems, node_records, service_key, service_record,
+use crate::service::announcement::{
+    AnnouncedState, Announcement, ERROR_MAX, Problems, node_records, service_key, service_record,
 };
-use crate::model::service::{CheckResult, Service};
-use crate::model::testing;
+use crate::service::{CheckResult, Service};
+use crate::testing;
 
-async fn node() -> Serf {
-    let config = Config { bind: "127.0.0.1:0".parse().expect("an address"), ..Config::local("a") };
-    Serf::start(config).await.expect("it starts").0
+fn node() -> Sim {
+    Sim::converged(1, 1, &Sim::lan(0), Link::lossy(0.0)).expect("valid settings")
+}
+
+fn local_state(sim: &Sim) -> MemberState {
+    sim.node(0).expect("it runs").local_state()
+}
+
+fn write(sim: &mut Sim, changes: Vec<PartChange>) {
+    sim.command(0, |id| Command::Write { id, write: Write::member_state_parts(changes) });
+
+    let deadline = sim.now() + Duration::from_secs(60);
+    loop {
+        if let (_, Event::Done { outcome, .. }) = sim.advance(deadline).expect("the write ends") {
+            return assert!(!matches!(outcome, Outcome::Failed(_)), "{outcome:?}");
+        }
+    }
 }
 
 fn check(error: &str) -> CheckResult {
@@ -34,19 +52,19 @@ fn record(service: Service) -> (String, Option<Vec<u8>>) {
 }
 
 /// Returns the new state, and the number of its changes.
-async fn announce(
-    serf: &Serf,
+fn announce(
+    sim: &mut Sim,
     records: impl IntoIterator<Item = (String, Option<Vec<u8>>)>,
 ) -> (MemberState, usize) {
-    let changes = place(&serf.member_states().local(), &records.into_iter().collect());
+    let changes = place(&local_state(sim), &records.into_iter().collect());
     let count = changes.len();
-    serf.member_states().update_parts(changes).await.expect("each part fits");
-    (serf.member_states().local(), count)
+    write(sim, changes);
+    (local_state(sim), count)
 }
 
 /// What an agent of version 0.1 receives.
 fn without_parts(state: &MemberState) -> Announcement {
-    Announcement::decode(&MemberState::from_bytes(state.as_bytes()).expect("valid"))
+    testing::decode(&MemberState::from_bytes(state.as_bytes()).expect("valid"))
 }
 
 /// Agents of different versions read each other's parts.
@@ -55,42 +73,42 @@ fn part_of_a_key_does_not_change() {
     assert_eq!(["serfdom:checks", "serfdom:service:web"].map(part_of), [178, 234]);
 }
 
-#[tokio::test]
-async fn registration_beside_2000_services_is_one_change() {
-    let serf = node().await;
-    let (state, _) = announce(&serf, (0..50).map(|n| record(service(&format!("s{n}"), 700, "")))).await;
+#[test]
+fn registration_beside_2000_services_is_one_change() {
+    let sim = &mut node();
+    let (state, _) = announce(sim, (0..50).map(|n| record(service(&format!("s{n}"), 700, ""))));
     assert_eq!(state.further_parts().len(), 0);
-    announce(&serf, (50..2000).map(|n| record(service(&format!("s{n}"), 700, "")))).await;
+    announce(sim, (50..2000).map(|n| record(service(&format!("s{n}"), 700, ""))));
 
-    let (state, changes) = announce(&serf, [record(service("new", 700, ""))]).await;
+    let (state, changes) = announce(sim, [record(service("new", 700, ""))]);
 
-    assert_eq!((changes, Announcement::decode(&state).services.len()), (1, 2001));
+    assert_eq!((changes, testing::decode(&state).services.len()), (1, 2001));
     let old = without_parts(&state).services;
     assert!((0..50).all(|n| old.iter().any(|service| service.id == format!("s{n}"))));
 }
 
-#[tokio::test]
-async fn services_of_a_full_part_fit_when_all_fail_with_long_errors() {
-    let serf = node().await;
+#[test]
+fn services_of_a_full_part_fit_when_all_fail_with_long_errors() {
+    let sim = &mut node();
     let ids = (0..).map(|n| format!("s{n}")).filter(|id| part_of(&service_key(id)) == 1);
     let mut records: Vec<_> = ids.take(60).map(|id| record(service(&id, 900, &"\"ü".repeat(500)))).collect();
     records.push(record(service("other", 1, &"e".repeat(500))));
 
-    let (state, _) = announce(&serf, records).await;
+    let (state, _) = announce(sim, records);
 
-    let services = Announcement::decode(&state).services;
+    let services = testing::decode(&state).services;
     assert!(services.len() == 61 && services.iter().all(|service| service.is_failing()));
     assert_eq!(services[0].checks[0].error.len(), ERROR_MAX);
     assert_eq!(without_parts(&state).services.len(), 61);
 }
 
-#[tokio::test]
-async fn readers_follow_random_changes_and_old_agents_see_all_that_fits() {
-    let serf = node().await;
-    serf.member_states().set("other", "of the program").await.expect("it fits");
+#[test]
+fn readers_follow_random_changes_and_old_agents_see_all_that_fits() {
+    let sim = &mut node();
+    write(sim, vec![(0, "other".into(), Some("of the program".into()))]);
     let rng = &mut Rng::from_seed([41; 32]);
     let mut wanted = BTreeMap::<String, Service>::new();
-    let (mut followed, mut before) = (Announcement::default(), MemberState::default());
+    let (mut followed, mut before) = (Announcement::default(), AnnouncedState::default());
     let mut old_agent_has_lacked = false;
 
     for step in 0..600 {
@@ -107,8 +125,9 @@ async fn readers_follow_random_changes_and_old_agents_see_all_that_fits() {
         let mut records = node_records(node_checks.clone(), "kernel", true);
         records.extend([service_record(&id, wanted.get(&id).cloned())]);
 
-        let (state, _) = announce(&serf, records).await;
-        followed.follow(&before, &state, &mut Problems::new());
+        let (state, _) = announce(sim, records);
+        let after = AnnouncedState::new(state.clone(), None);
+        followed.follow(&before, &after, &mut Problems::new());
 
         let services = wanted.values().cloned().map(Into::into).collect();
         assert_eq!(followed, Announcement { services, node_checks, drain_reason: "kernel".into() });
@@ -121,23 +140,23 @@ async fn readers_follow_random_changes_and_old_agents_see_all_that_fits() {
         assert!(old.services == new.services || size > MEMBER_STATE_BYTES_MAX - 1000, "step {step}");
         assert_eq!(state.text("other"), Some("of the program"));
         old_agent_has_lacked |= old.services != new.services;
-        before = state;
+        before = after;
     }
     assert!(old_agent_has_lacked);
 }
 
-#[tokio::test]
-async fn removal_of_a_service_without_a_copy_lets_the_others_in() {
-    let serf = node().await;
+#[test]
+fn removal_of_a_service_without_a_copy_lets_the_others_in() {
+    let sim = &mut node();
     let mut ids = ["x", "y"];
     ids.sort_by_key(|id| part_of(&service_key(id)));
     let [large, small] = ids;
     for (id, size) in [("a", 55_000), ("b", 9000), (large, 20_000), (small, 5000)] {
-        announce(&serf, [record(service(id, size, ""))]).await;
+        announce(sim, [record(service(id, size, ""))]);
     }
 
-    announce(&serf, [service_record("b", None)]).await;
-    let (state, _) = announce(&serf, [service_record(large, None)]).await;
+    announce(sim, [service_record("b", None)]);
+    let (state, _) = announce(sim, [service_record(large, None)]);
 
     assert_eq!(Vec::from_iter(without_parts(&state).services.iter().map(|it| it.id.as_str())), ["a", small]);
 }

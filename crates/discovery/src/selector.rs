@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::node::Node;
-use super::tags::{has_control_character, is_invalid_port};
+use crate::node::Node;
+use crate::tags::{has_control_character, is_invalid_port};
 
 /// The tags that a member must have.
 ///
@@ -16,13 +16,12 @@ use super::tags::{has_control_character, is_invalid_port};
 /// ignored. Quotes are part of it, as in the flag `-tag`.
 ///
 /// ```
-/// use serfdom_agent::catalog::Selector;
-///
+/// # use serfdom_discovery::selector::Selector;
 /// let selector: Selector = "role=web,port=*".parse()?;
 /// let tags = |port: &str| [("role".into(), "web".into()), ("port".into(), port.into())].into();
 /// assert!(selector.matches(&tags("8080")));
 /// assert!(!selector.matches(&tags("eighty")));
-/// # Ok::<(), serfdom_agent::catalog::InvalidSelector>(())
+/// # Ok::<(), serfdom_discovery::selector::InvalidSelector>(())
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Selector(pub BTreeMap<String, String>);
@@ -38,16 +37,18 @@ impl Selector {
         self.matches_values(|key| tags.get(key).map(String::as_str))
     }
 
-    pub(crate) fn selects(&self, node: &Node) -> bool {
-        self.matches_values(|key| node.tags.get(key))
-    }
-
     fn matches_values<'a>(&self, value_of: impl Fn(&str) -> Option<&'a str>) -> bool {
         self.0.iter().all(|(key, wanted)| match value_of(key) {
             None => false,
             Some(value) if wanted == "*" => !is_invalid_port(key, value) && !has_control_character(value),
             Some(value) => value == wanted,
         })
+    }
+}
+
+impl Node {
+    pub fn matches(&self, selector: &Selector) -> bool {
+        selector.matches_values(|key| self.tags.get(key))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 /// Maximum length of a DNS label in bytes (RFC 1035, section 2.3.4).
-pub(crate) const LABEL_MAX: usize = 63;
+pub const LABEL_MAX: usize = 63;
 /// Maximum length of an encoded DNS name in bytes.
 const NAME_MAX: usize = 255;
 /// Maximum length of a host name in bytes. Two of them fit into one DNS name: a member's and the domain.
@@ -12,11 +12,11 @@ const HOSTNAME_MAX: usize = 120;
 const READABLE_MAX: usize = 40;
 
 /// Whether the text is at most 120 bytes of DNS labels, each of letters, digits, `_` and inner `-`.
-pub(crate) fn is_hostname(text: &str) -> bool {
+pub fn is_hostname(text: &str) -> bool {
     text.len() <= HOSTNAME_MAX && text.split('.').all(is_label)
 }
 
-pub(crate) fn is_label(label: &str) -> bool {
+pub fn is_label(label: &str) -> bool {
     let has_valid_length = (1..=LABEL_MAX).contains(&label.len());
     let has_outer_dash = label.starts_with('-') || label.ends_with('-');
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
@@ -26,15 +26,15 @@ pub(crate) fn is_label(label: &str) -> bool {
 /// The name of a check or a template is not a host name.
 #[derive(Debug, thiserror::Error)]
 #[error("'name' is {0:?}; set a short name of letters, digits, '-' and '_'")]
-pub(crate) struct InvalidName(String);
+pub struct InvalidName(String);
 
 /// Validates the name of a check or a template.
-pub(crate) fn validate_name(name: &str) -> Result<(), InvalidName> {
+pub fn validate_name(name: &str) -> Result<(), InvalidName> {
     if is_hostname(name) { Ok(()) } else { Err(InvalidName(name.to_owned())) }
 }
 
 /// The host name of a node: its name if that is valid, or else one that is derived from it.
-pub(crate) fn hostname_of(name: &[u8]) -> String {
+pub fn hostname_of(name: &[u8]) -> String {
     match str::from_utf8(name) {
         Ok(name) if is_hostname(name) => name.to_owned(),
         _ => derive_hostname(name),
@@ -42,12 +42,12 @@ pub(crate) fn hostname_of(name: &[u8]) -> String {
 }
 
 /// Makes a host name from any node name.
-pub(super) fn derive_hostname(name: &[u8]) -> String {
+pub fn derive_hostname(name: &[u8]) -> String {
     derive_name(name, "node")
 }
 
 /// Makes a label from any name: its first letters and digits, or else `kind`, and a hash of all of it.
-pub(super) fn derive_name(name: &[u8], kind: &str) -> String {
+pub fn derive_name(name: &[u8], kind: &str) -> String {
     let letters = name.iter().copied().filter(u8::is_ascii_alphanumeric);
     let readable: String = letters.take(READABLE_MAX).map(char::from).collect();
     let readable = if readable.is_empty() { kind } else { &readable };
@@ -55,18 +55,19 @@ pub(super) fn derive_name(name: &[u8], kind: &str) -> String {
 }
 
 /// Whether a name ends like a result of [`derive_name`].
-pub(crate) fn may_be_derived(name: &str) -> bool {
+pub fn may_be_derived(name: &str) -> bool {
     name.rsplit_once('-').is_some_and(|(_, hash)| hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok())
 }
 
 /// The host name of a member, which another member may have too.
-pub(super) struct Candidate<'a> {
-    pub(super) is_alive: bool,
-    pub(super) hostname: &'a mut String,
+#[derive(Debug)]
+pub struct Candidate<'a> {
+    pub is_alive: bool,
+    pub hostname: &'a mut String,
 }
 
 /// Replaces the host names that conflict. Node names may differ only in case, but host names may not.
-pub(super) fn make_unique(mut candidates: Vec<Candidate<'_>>) {
+pub fn make_unique(mut candidates: Vec<Candidate<'_>>) {
     // Live members keep their names first, then those in lower case.
     candidates.sort_by(|a, b| b.is_alive.cmp(&a.is_alive).then_with(|| b.hostname.cmp(&a.hostname)));
 
@@ -88,7 +89,7 @@ pub(super) fn make_unique(mut candidates: Vec<Candidate<'_>>) {
 }
 
 /// The name under which the members of a cluster find each other by multicast DNS. `None` if it is not a DNS name.
-pub(crate) fn mdns_service_name(cluster: &str) -> Option<String> {
+pub fn mdns_service_name(cluster: &str) -> Option<String> {
     let name = format!("_serf_{cluster}._tcp.local");
     let labels_fit = name.split('.').all(|label| (1..=LABEL_MAX).contains(&label.len()));
     // The encoding adds the length of the first label, and the root.
@@ -102,6 +103,6 @@ pub fn identifier(text: &str) -> String {
 }
 
 /// A hash that is the same on all agents and in all versions: XXH64 of each part, seeded with the previous hash.
-pub(crate) fn stable_hash(parts: &[&[u8]]) -> u64 {
+pub fn stable_hash(parts: &[&[u8]]) -> u64 {
     parts.iter().fold(0, |seed, part| xxhash_rust::xxh64::xxh64(part, seed))
 }

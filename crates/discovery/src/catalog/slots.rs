@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::model::node::Node;
+use crate::node::Node;
 
 /// The number of a node. It stays the same while the node is in the catalog. Then another node may get it.
-pub(crate) type Slot = u32;
+pub type Slot = u32;
 
 /// A change copies one page, and the list of pages. With 10,000 nodes, both have about the same length.
 const PAGE: usize = 64;

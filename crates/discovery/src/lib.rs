@@ -1,0 +1,34 @@
+//! The rules of Serfdom's service discovery: what members announce, whether an instance is healthy, and which instances
+//! an answer has. This crate reads no clock, opens no socket or file, and needs no runtime.
+//!
+//! **It is internal, and any release may change it.** Use `serfdom-client` or `serfdom-agent` instead.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | [`service`] | a service, and how it travels in the state of its member |
+//! | [`node`], [`instance`] | a member with its services, and one of those services |
+//! | [`health`] | the states of health |
+//! | [`catalog`] | all members at one time |
+//! | [`view`] | follows the members, and keeps the catalog up to date |
+//! | [`selector`], [`locality`], [`outages`] | selection by tags, by site and by reachability |
+#![allow(
+    missing_docs,
+    clippy::missing_errors_doc,
+    reason = "only the other crates of Serfdom use these items"
+)]
+
+pub mod catalog;
+pub mod health;
+pub mod instance;
+pub mod locality;
+pub mod names;
+pub mod node;
+pub mod outages;
+pub mod selector;
+pub mod service;
+pub mod tags;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod text_map;
+mod verdict;
+pub mod view;

@@ -1,0 +1,129 @@
+//! Keeps a catalog up to date with the members of a node. It decodes only the services that have changed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serfdom_proto::serf::Readiness;
+use serfdom_proto::swim::Name;
+
+use crate::catalog::{Catalog, Editor};
+use crate::locality::Locality;
+use crate::node::Node;
+use crate::service::announcement::{AnnouncedState, Problem, Problems};
+
+/// A catalog, and the states that its services come from.
+#[derive(Debug)]
+pub struct View {
+    editor: Editor,
+    /// Empty states are left out.
+    applied: BTreeMap<Name, Applied>,
+}
+
+#[derive(Debug, Default)]
+struct Applied {
+    state: AnnouncedState,
+    problems: Problems,
+}
+
+impl View {
+    /// An empty view for the node with this name.
+    pub fn new(local: String) -> Self {
+        Self { editor: Editor::new(local), applied: BTreeMap::new() }
+    }
+
+    /// The catalog with all changes so far. It is the same `Arc` until the next change.
+    pub fn catalog(&mut self) -> Arc<Catalog> {
+        self.editor.catalog()
+    }
+
+    /// See [`Catalog::is_partial`].
+    pub fn set_readiness(&mut self, readiness: Readiness, is_partial: bool) {
+        self.editor.set_readiness(readiness);
+        self.editor.set_partial(is_partial);
+    }
+
+    pub fn set_locality(&mut self, locality: Arc<Locality>) {
+        self.editor.set_locality(locality);
+    }
+
+    /// Adds or replaces a member, with the services of its state.
+    pub fn insert(&mut self, node: Node, state: AnnouncedState) {
+        let Applied { state: before, mut problems } = self.applied.remove(&node.id).unwrap_or_default();
+        let mut announcement = self.editor.node(&node.id).map(Node::announcement).unwrap_or_default();
+        announcement.follow(&before, &state, &mut problems);
+
+        if !state.is_empty() {
+            self.applied.insert(node.id.clone(), Applied { state, problems });
+        }
+        self.editor.insert(node.with_announcement(announcement));
+    }
+
+    pub fn remove(&mut self, member: &Name) {
+        self.applied.remove(member);
+        self.editor.remove(member);
+    }
+
+    /// Why the catalog lacks some of a member's records.
+    pub fn problems(&self, member: &Name) -> impl Iterator<Item = &Problem> {
+        self.applied.get(member).into_iter().flat_map(|applied| applied.problems.values())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serfdom_proto::serf::trust::{Right, Role};
+    use serfdom_proto::swim::Rng;
+
+    use super::*;
+    use crate::service::Service;
+    use crate::service::announcement::service_record;
+    use crate::testing::{member_state, node, service};
+
+    const NAMES: [&str; 3] = ["api", "db", "web"];
+
+    #[test]
+    fn all_readers_have_the_services_that_the_role_allows() {
+        let rng = &mut Rng::from_seed([65; 32]);
+        let member = node("a 10.0.0.1 alive");
+        let mut view = View::new("a".into());
+        let mut announced = BTreeMap::<String, Service>::new();
+        let mut allowed = None;
+        let (mut before, mut from_changes) = (AnnouncedState::default(), BTreeMap::new());
+
+        for step in 0..2000 {
+            for _ in 0..=rng.below(2) {
+                let (id, name) = (format!("s{}", rng.below(5)), NAMES[rng.below(NAMES.len())]);
+                match rng.below(8) {
+                    0 => allowed = None,
+                    1 => allowed = Some(name),
+                    2 => view.remove(&member.id),
+                    3 | 4 => _ = announced.remove(&id),
+                    _ => _ = announced.insert(id.clone(), service(&format!("{name} 80 id={id}"))),
+                }
+            }
+            let records = announced.iter().map(|(id, it)| service_record(id, Some(it.clone()))).collect();
+            let role = allowed.map(|name| Role::new("limited").with(Right::Service, name));
+            let state = AnnouncedState::new(member_state(&records), role);
+
+            view.insert(member.clone(), state.clone());
+            let [old, new] = state.decode_changes(&before);
+            for service in old.services {
+                assert_eq!(from_changes.remove(&service.id), Some(service), "step {step}");
+            }
+            from_changes.extend(new.services.into_iter().map(|service| (service.id.clone(), service)));
+
+            let services = announced.values().cloned().map(Arc::new);
+            let (wanted, refused): (Vec<_>, Vec<_>) =
+                services.partition(|it| allowed.is_none_or(|name| it.name == name));
+            assert_eq!(*view.catalog().local_node().expect("it is listed").services, wanted, "step {step}");
+            assert_eq!(state.decode().services, wanted, "step {step}");
+            assert!(from_changes.values().eq(&wanted), "step {step}");
+            assert_eq!(
+                [view.problems(&member.id).count(), state.problems().len()],
+                [refused.len(); 2],
+                "step {step}"
+            );
+            before = state;
+        }
+    }
+}
