@@ -10,6 +10,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Once, OnceLock};
 
+use futures_util::future::LocalBoxFuture;
 use serfdom::text::variable;
 use serfdom_agent::command_line::export_rpc_addr;
 use serfdom_client::DialError;
@@ -35,6 +36,11 @@ static IS_AMBIGUOUS: AtomicBool = AtomicBool::new(false);
 
 /// Runs the asynchronous part of a command.
 pub(super) fn block_on<T>(task: impl Future<Output = Result<T>>) -> Result<T> {
+    // Without the box, the program has a copy of tokio's scheduler for each command.
+    block_on_boxed(Box::pin(task))
+}
+
+fn block_on_boxed<T>(task: LocalBoxFuture<'_, Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(failed("Error preparing to connect"))?;
     let result = runtime.block_on(task);
