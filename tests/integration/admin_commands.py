@@ -447,7 +447,7 @@ def rotation_does_not_lock_out_the_group_of_an_excluded_member(cluster):
     expect_words(result, locked_out)
 
     cluster.start([absent])
-    expect(cluster.running, failed_members, {stolen.name})
+    expect([n1, n2, n3], failed_members, {stolen.name})
     n1.command(f"keys -rotate -exclude={stolen}")
     expect([n1, n2, absent], trust_findings, {"invitation-excluded"})
 
