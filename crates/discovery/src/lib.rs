@@ -5,6 +5,8 @@
 //!
 //! | Module | Job |
 //! |---|---|
+//! | [`definition`], [`check`] | a service of this node, and its checks |
+//! | [`local`] | the state of this node: what it stores, announces and replies |
 //! | [`service`] | a service, and how it travels in the state of its member |
 //! | [`node`], [`instance`] | a member with its services, and one of those services |
 //! | [`health`] | the states of health |
@@ -13,13 +15,17 @@
 //! | [`selector`], [`locality`], [`outages`] | selection by tags, by site and by reachability |
 #![allow(
     missing_docs,
+    missing_debug_implementations,
     clippy::missing_errors_doc,
     reason = "only the other crates of Serfdom use these items"
 )]
 
 pub mod catalog;
+pub mod check;
+pub mod definition;
 pub mod health;
 pub mod instance;
+pub mod local;
 pub mod locality;
 pub mod names;
 pub mod node;

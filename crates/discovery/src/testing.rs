@@ -1,5 +1,7 @@
 //! Members and catalogs for tests.
 
+pub mod formats;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

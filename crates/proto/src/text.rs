@@ -1,9 +1,45 @@
-//! Escapes the text of peers and clients for logs, errors and terminals.
+//! Formats and escapes text for logs, errors and terminals.
 
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt::Display;
+use core::time::Duration;
 
 use crate::swim::{LoggedName, is_interpreted};
+
+/// Joins items with commas and a final "and".
+pub fn list(items: impl IntoIterator<Item: Display>) -> String {
+    let items: Vec<_> = items.into_iter().map(|item| item.to_string()).collect();
+    match items.split_last() {
+        None => "none".into(),
+        Some((last, [])) => last.clone(),
+        Some((last, others)) => format!("{} and {last}", others.join(", ")),
+    }
+}
+
+/// Formats a duration as Go does: `300ms`, `1h15m0.5s`.
+pub fn go_duration(time: Duration) -> String {
+    let nanos = u64::from(time.subsec_nanos());
+    let seconds = || decimal(time.as_secs() % 60 * 1_000_000_000 + nanos, 1_000_000_000);
+
+    match (time.as_secs(), nanos) {
+        (0, 0) => "0s".into(),
+        (0, ..1_000) => format!("{nanos}ns"),
+        (0, ..1_000_000) => format!("{}\u{b5}s", decimal(nanos, 1_000)),
+        (0, _) => format!("{}ms", decimal(nanos, 1_000_000)),
+        (..60, _) => format!("{}s", seconds()),
+        (whole @ ..3600, _) => format!("{}m{}s", whole / 60, seconds()),
+        (whole, _) => format!("{}h{}m{}s", whole / 3600, whole % 3600 / 60, seconds()),
+    }
+}
+
+/// Nanoseconds in another unit, with as many decimal places as necessary.
+fn decimal(nanos: u64, unit: u64) -> String {
+    let places = unit.ilog10() as usize;
+    let text = format!("{}.{:0places$}", nanos / unit, nanos % unit);
+    text.trim_end_matches('0').trim_end_matches('.').to_string()
+}
 
 /// Returns the bytes in double quotes. Escapes invisible characters and invalid UTF-8, as Go does.
 pub fn quote(bytes: &[u8]) -> String {

@@ -4,6 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use serfdom_proto::text::go_duration;
+
 /// A signed duration in nanoseconds, as written in configuration files and flags. Negative values are accepted
 /// because existing files may contain them. [`GoDuration::to_std`] turns them into zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,27 +100,9 @@ fn scaled(whole: &str, fraction: &str, scale: u64) -> Option<i128> {
 
 impl fmt::Display for GoDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nanos = self.0.unsigned_abs();
-        let seconds = || decimal(nanos % MINUTE, SECOND);
-        f.write_str(if self.0 < 0 { "-" } else { "" })?;
-        // Below a second, the largest unit with a whole part is used. From a second on, h, m and s are used.
-        match nanos {
-            0 => f.write_str("0s"),
-            1..MICROSECOND => write!(f, "{nanos}ns"),
-            MICROSECOND..MILLISECOND => write!(f, "{}\u{b5}s", decimal(nanos, MICROSECOND)),
-            MILLISECOND..SECOND => write!(f, "{}ms", decimal(nanos, MILLISECOND)),
-            SECOND..MINUTE => write!(f, "{}s", seconds()),
-            MINUTE..HOUR => write!(f, "{}m{}s", nanos / MINUTE, seconds()),
-            HOUR.. => write!(f, "{}h{}m{}s", nanos / HOUR, nanos % HOUR / MINUTE, seconds()),
-        }
+        let sign = if self.0 < 0 { "-" } else { "" };
+        write!(f, "{sign}{}", go_duration(Duration::from_nanos(self.0.unsigned_abs())))
     }
-}
-
-/// Nanoseconds in another unit, with as many decimal places as necessary.
-fn decimal(nanos: u64, unit: u64) -> String {
-    let places = unit.ilog10() as usize;
-    let text = format!("{}.{:0places$}", nanos / unit, nanos % unit);
-    text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 /// Quotes a text as Go does: bytes that are not printable ASCII become `\x` escapes.

@@ -22,7 +22,6 @@ use crate::api::dns::DnsServer;
 use crate::api::http::HttpServer;
 use crate::api::rpc::listener::socket_name;
 use crate::config::Config;
-use crate::core::local;
 use crate::core::restart::Phase;
 use crate::history;
 use crate::support::kept_sockets::{KeptSockets, name};
@@ -43,7 +42,7 @@ const HANDLERS_WAIT: Duration = Duration::from_secs(20);
 #[derive(Deserialize, Serialize)]
 pub(crate) struct Handover {
     name: Vec<u8>,
-    pub(super) local: local::Handover,
+    pub(super) local: serfdom_discovery::local::handover::Handover,
     pub(super) history: history::Handover,
     pub(super) handled_values: HandledValues,
     /// The keys of the configuration, and those that the node had in the end.

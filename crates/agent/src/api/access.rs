@@ -4,12 +4,12 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use serfdom_client::remote::wire::MemberDrain;
+use serfdom_discovery::definition::NODE_ID;
+use serfdom_discovery::local::error::RegistryError;
 use serfdom_discovery::node::Node;
 use tokio::sync::watch;
 
-use crate::config::service::NODE_ID;
 use crate::core::Core;
-use crate::core::local::error::RegistryError;
 use crate::core::local::handle::LocalNode;
 use crate::history::{CheckErrors, ServiceAction};
 use crate::model::tokens::{Need, Refusal, Right, Token};

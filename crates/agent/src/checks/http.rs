@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use serfdom_discovery::check::Outcome;
 use serfdom_discovery::service::CheckStatus;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::sync::Mutex;
@@ -11,7 +12,6 @@ use tokio::time::{Instant, timeout};
 
 use super::dialect::Dialect;
 use super::endpoint::{CLOSE_TIMEOUT, Endpoint, Stream, close};
-use super::outcome::Outcome;
 use super::request::Request;
 use super::response::{Head, read_head};
 use super::tls::{self, Protocol, Tls};

@@ -1,4 +1,4 @@
-//! One check and its attempts. `settings` reads the agent's own format, and `config::consul` that of Consul.
+//! The attempts of checks. `settings` reads the agent's own format, and `config::consul` that of Consul.
 
 mod connect;
 mod curves;
@@ -7,12 +7,9 @@ pub(crate) mod endpoint;
 pub(crate) mod grpc;
 pub(crate) mod http;
 mod http2;
-pub(crate) mod outcome;
 pub(crate) mod request;
 mod response;
-pub(crate) mod service;
 pub(crate) mod settings;
-pub(crate) mod state;
 pub(crate) mod target;
 #[cfg(test)]
 mod tests;
@@ -21,10 +18,12 @@ mod udp;
 pub(crate) mod url;
 mod verifier;
 
+use std::any::Any;
 use std::io;
 use std::time::Duration;
 
 pub use serfdom_client::remote::services::CheckSettings;
+use serfdom_discovery::check::{self, Check, Outcome};
 use serfdom_discovery::service::CheckStatus;
 use tokio::net::TcpStream;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -32,26 +31,14 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use self::endpoint::Endpoint;
 use self::grpc::GrpcCheck;
 use self::http::HttpCheck;
-use self::outcome::Outcome;
-pub(crate) use self::url::without_password;
 use crate::support::shell;
 use crate::support::text::os_error;
 
 /// Minimum of `every`. Shorter intervals would keep the agent busy.
 pub(crate) const EVERY_MIN: Duration = Duration::from_millis(100);
 
-/// A check with valid settings.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Check {
-    pub(crate) name: String,
-    pub(crate) every: Duration,
-    pub(crate) falls: u32,
-    /// Failed attempts in a row after which the check warns, until they reach `falls`.
-    pub(crate) warns: Option<u32>,
-    pub(crate) rises: u32,
-    pub(crate) timeout: Duration,
-    pub(crate) test: Test,
-}
+/// Maximum length of the URL or address in a check that a client registers, in bytes. The agent stores it.
+pub(crate) const TARGET_MAX: usize = 2048;
 
 /// What an attempt does.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,53 +60,53 @@ pub(crate) enum Test {
     Invalid(String),
 }
 
-impl Check {
-    /// Makes attempts until the future is dropped, and passes on each result.
-    pub(crate) async fn repeat(&self, mut on_result: impl FnMut(Outcome)) {
-        let mut ticks = interval(self.every);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-
-        loop {
-            ticks.tick().await;
-            on_result(self.attempt().await);
-        }
+impl check::Test for Test {
+    fn equals(&self, other: &dyn Any) -> bool {
+        other.downcast_ref() == Some(self)
     }
 
-    /// The error of an attempt without what the server or the command has sent, which may be secret.
-    pub(crate) fn without_output<'a>(&self, error: &'a str) -> &'a str {
-        let before_output = match self.test {
-            Test::Http(_) => error.split_once(&format!(": {}", response::FIRST_LINE)),
-            Test::Run(_) | Test::Program(_) => error.split_once(": "),
-            Test::Grpc(_) | Test::Ping(_) => error.split_once(&format!(": {}", response::SERVER_MESSAGE)),
-            Test::Tcp(_) | Test::Connection(_) | Test::Udp(_) | Test::Invalid(_) => None,
+    fn is_command(&self) -> bool {
+        matches!(self, Self::Run(_) | Self::Program(_))
+    }
+
+    fn without_output<'a>(&self, error: &'a str) -> &'a str {
+        let before_output = match self {
+            Self::Http(_) => error.split_once(&format!(": {}", response::FIRST_LINE)),
+            Self::Run(_) | Self::Program(_) => error.split_once(": "),
+            Self::Grpc(_) | Self::Ping(_) => error.split_once(&format!(": {}", response::SERVER_MESSAGE)),
+            Self::Tcp(_) | Self::Connection(_) | Self::Udp(_) | Self::Invalid(_) => None,
         };
         before_output.map_or(error, |(reason, _)| reason)
     }
+}
 
-    /// Tests the service once.
-    pub(crate) async fn attempt(&self) -> Outcome {
-        let limit = self.timeout;
-        let result = match &self.test {
-            // Boxed, so that the other kinds of checks do not hold the memory of a TLS handshake.
-            Test::Http(request) => return Box::pin(request.attempt(limit, self.every)).await,
-            Test::Grpc(call) => timeout(limit, Box::pin(call.attempt(limit))).await,
-            Test::Ping(server) => timeout(limit, Box::pin(http2::ping(server))).await,
-            Test::Connection(server) => timeout(limit, Box::pin(server.attempt())).await,
-            Test::Udp(server) => return Box::pin(udp::attempt(server, limit)).await.into(),
-            Test::Invalid(error) => return Outcome::new(CheckStatus::Failing, error),
-            Test::Program(args) => return attempt_program(args, limit).await,
-            Test::Tcp(address) => timeout(limit, attempt_tcp(address)).await,
-            Test::Run(command) => timeout(limit, shell::run(command, None, limit)).await,
-        };
-        result.unwrap_or_else(|_| Err(format!("timed out after {limit:?}"))).into()
+/// Makes attempts until the future is dropped, and passes on each result.
+pub(crate) async fn repeat(check: &Check, mut on_result: impl FnMut(Outcome)) {
+    let mut ticks = interval(check.every);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        on_result(attempt(check).await);
     }
 }
 
-/// The value of the tag if all checks fail.
-pub(crate) fn all_failing(checks: &[Check]) -> String {
-    let mut names: Vec<_> = checks.iter().map(|check| check.name.as_str()).collect();
-    names.sort_unstable();
-    names.join(",")
+/// Tests the service once.
+pub(crate) async fn attempt(check: &Check) -> Outcome {
+    let test: &Test = <dyn Any>::downcast_ref(&*check.test).expect("the agent has only one type of test");
+    let limit = check.timeout;
+    let result = match test {
+        // Boxed, so that the other kinds of checks do not hold the memory of a TLS handshake.
+        Test::Http(request) => return Box::pin(request.attempt(limit, check.every)).await,
+        Test::Grpc(call) => timeout(limit, Box::pin(call.attempt(limit))).await,
+        Test::Ping(server) => timeout(limit, Box::pin(http2::ping(server))).await,
+        Test::Connection(server) => timeout(limit, Box::pin(server.attempt())).await,
+        Test::Udp(server) => return Box::pin(udp::attempt(server, limit)).await.into(),
+        Test::Invalid(error) => return Outcome::new(CheckStatus::Failing, error),
+        Test::Program(args) => return attempt_program(args, limit).await,
+        Test::Tcp(address) => timeout(limit, attempt_tcp(address)).await,
+        Test::Run(command) => timeout(limit, shell::run(command, None, limit)).await,
+    };
+    result.unwrap_or_else(|_| Err(format!("timed out after {limit:?}"))).into()
 }
 
 async fn attempt_program(args: &[String], limit: Duration) -> Outcome {

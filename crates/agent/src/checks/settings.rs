@@ -1,8 +1,11 @@
 //! The checks of the agent's own format: their validation, and their rules.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom::duration::GoDuration;
+use serfdom_discovery::check::Check;
+use serfdom_discovery::check::service::{Kind, OnRegistration, Origin, ServiceCheck};
 use serfdom_discovery::names::{InvalidName, validate_name};
 use serfdom_discovery::service::CheckStatus;
 
@@ -11,10 +14,10 @@ use super::endpoint::{Endpoint, InvalidAddress};
 use super::grpc::GrpcCheck;
 use super::http::{HttpCheck, Redirects};
 use super::request::Request;
-use super::service::{Kind, OnRegistration, Origin, ServiceCheck, TARGET_MAX};
 use super::tls::{Tls, TlsError, Trust};
 use super::url::{Url, without_zone};
-use super::{Check, CheckSettings, EVERY_MIN, Test};
+use super::{CheckSettings, EVERY_MIN, Test};
+use crate::checks::TARGET_MAX;
 use crate::support::duration_text::is_unset;
 
 /// What is wrong with a check, and what to do.
@@ -210,7 +213,7 @@ fn attempts(settings: &CheckSettings, name: &str) -> Result<Check, InvalidCheck>
         warns: None,
         rises: *rises,
         timeout: timeout.to_std(),
-        test: test(settings)?,
+        test: Arc::new(test(settings)?),
     })
 }
 

@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::state::{HandedState, State};
 use super::*;
 
 fn check(mut settings: Value) -> Check {
@@ -33,7 +32,7 @@ async fn http_check_passes_with_status_200_to_399() {
             assert!(request.starts_with(b"GET /?full HTTP/1.1\r\nHost: 127.0.0.1:"));
             stream.write_all(response.as_bytes()).await.expect("written");
         };
-        let result = tokio::join!(check.attempt(), serve).0.into_result();
+        let result = tokio::join!(attempt(&check), serve).0.into_result();
         assert!(format!("{result:?}").contains(wanted), "{response}: {result:?}");
     }
 }
@@ -42,55 +41,26 @@ async fn http_check_passes_with_status_200_to_399() {
 async fn silent_server_passes_tcp_check_and_fails_http_check() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
-    assert_eq!(check(json!({"tcp": address})).attempt().await.into_result(), Ok(()));
+    assert_eq!(attempt(&check(json!({"tcp": address}))).await.into_result(), Ok(()));
     let short_form = address.to_string().replace("127.0.0.1", "127.1");
-    assert_eq!(check(json!({"tcp": short_form})).attempt().await.into_result(), Ok(()));
+    assert_eq!(attempt(&check(json!({"tcp": short_form}))).await.into_result(), Ok(()));
     let http = check(json!({"http": format!("http://{address}"), "timeout": "50ms"}));
-    assert_eq!(http.attempt().await.into_result(), Err("timed out after 50ms".into()));
+    assert_eq!(attempt(&http).await.into_result(), Err("timed out after 50ms".into()));
 }
 
 /// A stored registration and a check in Consul's format can have such an address.
 #[tokio::test]
 async fn address_with_an_octal_number_fails_without_a_connection() {
     for kind in ["tcp", "http", "grpc"] {
-        let error = check(json!({kind: "127.0.0.010:1"})).attempt().await.into_result().expect_err(kind);
+        let error = attempt(&check(json!({kind: "127.0.0.010:1"}))).await.into_result().expect_err(kind);
         assert!(error.contains("no leading zeros"), "{error}");
     }
 }
 
 #[tokio::test]
 async fn failed_command_reports_its_output_on_one_line() {
-    let result = check(json!({"run": "echo disk; echo full >&2; exit 3"})).attempt().await.into_result();
+    let result = attempt(&check(json!({"run": "echo disk; echo full >&2; exit 3"}))).await.into_result();
     assert_eq!(result, Err("exit status 3: disk full".into()));
-}
-
-#[test]
-fn first_result_decides_and_later_ones_need_a_streak() {
-    let check = check(json!({"run": "true"}));
-    let mut state = State::without_result(true);
-    let record = |result| {
-        state.record(&check, (result == '-').then_some("refused"));
-        if state.is_failing() { '-' } else { '+' }
-    };
-    assert_eq!("+--+---+-++".chars().map(record).collect::<String>(), "++++++----+");
-}
-
-#[test]
-fn failures_warn_before_they_decide_also_across_handovers() {
-    let check = Check { warns: Some(2), ..check(json!({"run": "true", "falls": 4, "rises": 2})) };
-    for (results, wanted) in
-        [("+-----++", "++ww---+"), ("+--+-++", "++wwww+"), ("--+----", "----ww-"), ("+w+-ww", "+w+++w")]
-    {
-        let signs = [('+', CheckStatus::Passing), ('w', CheckStatus::Warning), ('-', CheckStatus::Failing)];
-        let mut state = State::without_result(true);
-        let record = |result| {
-            let (_, status) = signs.into_iter().find(|(sign, _)| *sign == result).expect("a sign");
-            state.record_outcome(&check, &Outcome::new(status, ""));
-            state = State::from(&HandedState::from(&state));
-            signs.into_iter().find(|(_, status)| *status == state.status()).expect("a status").0
-        };
-        assert_eq!(results.chars().map(record).collect::<String>(), wanted, "{results}");
-    }
 }
 
 #[test]
@@ -141,9 +111,9 @@ async fn grpc_check_passes_only_with_a_complete_response() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let check = check(json!({"grpc": listener.local_addr().expect("bound"), "timeout": "90s"}));
 
-        let (outcome, ()) = tokio::join!(check.attempt(), serve_grpc(listener, body, code));
+        let (outcome, ()) = tokio::join!(attempt(&check), serve_grpc(listener, body, code));
         assert_eq!(outcome.status == CheckStatus::Passing, wanted.is_empty(), "{outcome:?}");
-        assert_eq!(check.without_output(&outcome.output), wanted);
+        assert_eq!(check.test.without_output(&outcome.output), wanted);
         assert!(!outcome.output.contains('\n'));
     }
 }
@@ -154,5 +124,5 @@ async fn grpc_response_without_an_end_times_out() {
     let check = check(json!({"grpc": listener.local_addr().expect("bound"), "timeout": "100ms"}));
     tokio::spawn(serve_grpc(listener, b"\0\0\0\0\x02\x08\x01", None));
 
-    assert_eq!(check.attempt().await.into_result(), Err("timed out after 100ms".into()));
+    assert_eq!(attempt(&check).await.into_result(), Err("timed out after 100ms".into()));
 }

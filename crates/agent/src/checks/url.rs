@@ -153,19 +153,6 @@ pub(super) fn without_zone(host: &str) -> &str {
     host.split('%').next().unwrap_or_default()
 }
 
-/// Hides `USER:PASSWORD` in a URL, which need not be valid or have a scheme.
-pub(crate) fn without_password(url: &str) -> String {
-    let scheme =
-        url.split_once("://").map(|(scheme, _)| scheme).filter(|scheme| !scheme.contains(['@', '/']));
-    let (start, rest) = url.split_at(scheme.map_or(0, |scheme| scheme.len() + "://".len()));
-
-    let authority = rest.split(['/', '?']).next().unwrap_or_default();
-    match authority.rfind('@') {
-        Some(at) => format!("{start}(not shown){}", &rest[at..]),
-        None => url.to_owned(),
-    }
-}
-
 fn parse_port(text: &str) -> Result<u16, &'static str> {
     match text.parse() {
         Ok(port @ 1..) => Ok(port),

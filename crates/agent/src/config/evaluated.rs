@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::ServerConfig;
+use serfdom_discovery::check::Check;
+use serfdom_discovery::definition::Definition;
 use serfdom_discovery::locality::Locality;
 
 use super::profile::Profile;
-use super::service::Definition;
 use super::settings::Settings;
 use super::values::Values;
-use crate::checks::Check;
 use crate::model::handlers::EventHandlers;
 use crate::model::tokens::Token;
 use crate::templates::Template;

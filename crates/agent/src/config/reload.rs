@@ -6,14 +6,14 @@ use std::sync::Arc;
 use log::Level;
 use rustls::ServerConfig;
 use serfdom::{Tags, settings_table as table};
+use serfdom_discovery::check::Check;
+use serfdom_discovery::definition::Definition;
 use serfdom_discovery::locality::Locality;
 
 use super::diagnostic::{Diagnostic, Fault, Kind};
 use super::evaluated::Config;
 use super::keys;
 use super::loading::Loaded;
-use super::service::Definition;
-use crate::checks::Check;
 use crate::model::handlers::EventHandlers;
 use crate::model::tokens::{Token, hash};
 use crate::templates::Template;

@@ -1,41 +1,16 @@
-//! The definition of a service of this node. Both formats parse into it, and it states their rules as fields.
-//!
-//! Consul's checks of the whole node follow the rules for the checks of a service. So they have a definition too.
-
-pub(crate) mod admission;
+//! Turns a service in one of the two formats into a valid definition.
 
 pub use serfdom_client::remote::services::ServiceSettings;
-use serfdom_discovery::service::{InvalidService, Service, Strictness};
+use serfdom_discovery::check::service::{Origin, ServiceCheck};
+use serfdom_discovery::definition::{
+    AddedCheck, CHECKS_MAX, Definition, Formats, InvalidDefinition, Json, NODE_ID, Source, check_count,
+    default_check_id,
+};
+use serfdom_discovery::service::{Service, Strictness};
 
-use super::consul::check::{self as consul_check, ConsulCheck, InvalidConsulChecks, default_check_id};
+use super::consul::check::{self as consul_check, ConsulCheck};
 use super::consul::definition::ConsulService;
-use crate::checks::service::{Origin, ServiceCheck};
-use crate::checks::settings::{InvalidChecks, service_checks};
-use crate::support::text::printable;
-
-/// Maximum number of checks of a service. Each one takes a task, and room in the member state.
-const CHECKS_MAX: usize = 64;
-/// Maximum number of Consul's checks of the node. A change of one announces all.
-const NODE_CHECKS_MAX: usize = 256;
-/// The ID of the definition that has Consul's checks of the node. No service has it.
-pub(crate) const NODE_ID: &str = "";
-
-/// A service with valid settings.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Definition {
-    /// It is not drained, and has no results of checks.
-    pub(crate) service: Service,
-    pub(crate) checks: Vec<ServiceCheck>,
-    /// For each check, the ID by which a client can name it without its service.
-    pub(crate) check_ids: Vec<String>,
-    /// Whether clients have no other names for its checks, so that no other service may have one of these IDs.
-    pub(crate) reserves_check_ids: bool,
-    pub(crate) origin: Origin,
-    /// What `services.json` stores.
-    pub(crate) written: Written,
-    /// The checks that clients have added to a definition of the configuration. They are the last of `checks`.
-    pub(crate) added: Vec<ConsulCheck>,
-}
+use crate::checks::settings::service_checks;
 
 /// A service as written, in one of the two formats.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,18 +19,8 @@ pub(crate) enum Written {
     Consul(ConsulService),
 }
 
-/// What is wrong with a service, and what to do.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum InvalidDefinition {
-    #[error(transparent)]
-    Service(#[from] InvalidService),
-    #[error("it has {count} checks, and the limit is {max}; remove some")]
-    TooManyChecks { count: usize, max: usize },
-    #[error(transparent)]
-    Checks(#[from] InvalidChecks),
-    #[error(transparent)]
-    ConsulChecks(#[from] InvalidConsulChecks),
-}
+/// The agent's own format, and Consul's.
+pub(crate) struct AgentFormats;
 
 impl Written {
     pub(crate) fn id(&self) -> &str {
@@ -64,153 +29,120 @@ impl Written {
             Self::Consul(service) => &service.id,
         }
     }
+
+    pub(crate) fn decode(source: &Source) -> serde_json::Result<Self> {
+        match source {
+            Source::Native(json) => json.decode().map(Self::Native),
+            Source::Consul(json) => json.decode().map(Self::Consul),
+        }
+    }
+
+    pub(crate) fn encode(&self) -> Source {
+        match self {
+            Self::Native(settings) => Source::Native(Json::of(settings)),
+            Self::Consul(service) => Source::Consul(Json::of(service)),
+        }
+    }
+
+    pub(crate) fn define(&self, origin: Origin) -> Result<Definition, InvalidDefinition> {
+        match self {
+            Self::Native(settings) => define_native(settings, self.encode(), origin),
+            Self::Consul(service) => define_consul(service, self.encode(), origin),
+        }
+    }
 }
 
-impl Definition {
-    pub(crate) fn new(written: Written, origin: Origin) -> Result<Self, InvalidDefinition> {
-        match written {
-            Written::Native(settings) => Self::of_settings(settings, origin),
-            Written::Consul(service) => Self::of_consul(service, origin),
-        }
-    }
-
-    /// The node, with the checks that Consul's files have for it.
-    pub(crate) fn of_node(written: Vec<ConsulCheck>) -> Result<Self, InvalidDefinition> {
-        let mut node = Self::bare_node();
-        node.append(&written, Origin::Configuration)?;
-        node.written = Written::Consul(ConsulService { checks: written, ..ConsulService::default() });
-        Ok(node)
-    }
-
-    /// The node without checks.
-    pub(crate) fn bare_node() -> Self {
-        Self {
-            service: Service::new(NODE_ID, 0),
-            checks: Vec::new(),
-            check_ids: Vec::new(),
-            reserves_check_ids: true,
-            origin: Origin::Configuration,
-            written: Written::Consul(ConsulService::default()),
-            added: Vec::new(),
-        }
-    }
-
-    pub(crate) fn id(&self) -> &str {
-        &self.service.id
-    }
-
-    pub(crate) fn is_node(&self) -> bool {
-        self.id() == NODE_ID
-    }
-
-    /// The IDs of its checks, without the added ones.
-    pub(crate) fn written_check_ids(&self) -> &[String] {
-        &self.check_ids[..self.check_ids.len() - self.added.len()]
-    }
-
-    /// Each [`ConsulCheck::former_id`], with the current ID of its check.
-    pub(crate) fn renamed_checks(&self) -> impl Iterator<Item = (&str, &str)> {
-        let checks = match &self.written {
-            Written::Consul(service) => service.checks.as_slice(),
-            Written::Native(_) => &[],
-        };
-        checks.iter().filter_map(|check| Some((check.former_id.as_deref()?, check.id.as_str())))
-    }
-
-    /// Replaces the checks that clients have added.
-    pub(crate) fn with_added(mut self, added: Vec<ConsulCheck>) -> Result<Self, InvalidDefinition> {
-        let count = self.written_check_ids().len();
-        self.checks.truncate(count);
-        self.check_ids.truncate(count);
-
-        self.append(&added, Origin::Client)?;
-        self.reserves_check_ids = matches!(self.written, Written::Consul(_)) || !added.is_empty();
-        self.added = added;
-        Ok(self)
-    }
-
-    fn append(&mut self, written: &[ConsulCheck], origin: Origin) -> Result<(), InvalidDefinition> {
-        let max = if self.is_node() { NODE_CHECKS_MAX } else { CHECKS_MAX };
-        check_count(self.checks.len() + written.len(), max)?;
-
-        for mut check in consul_check::validate(written, origin)? {
-            if self.check_ids.contains(&check.name) || self.checks.iter().any(|own| own.name == check.name) {
-                return Err(InvalidConsulChecks::IdTaken(check.name).into());
+impl Formats for AgentFormats {
+    fn service(&self, source: &Source, origin: Origin) -> Result<Definition, InvalidDefinition> {
+        match Written::decode(source)? {
+            Written::Consul(node) if node.id == NODE_ID && origin == Origin::Configuration => {
+                define_node(node.checks)
             }
-            // The node cannot be removed, and a client must not remove a service of the configuration.
-            check.remove_after = None;
-
-            self.check_ids.push(check.name.clone());
-            self.checks.push(check);
+            written => written.define(origin),
         }
-        Ok(())
     }
 
-    fn of_settings(settings: ServiceSettings, origin: Origin) -> Result<Self, InvalidDefinition> {
-        let service = Service {
-            id: settings.effective_id().into(),
-            address: settings.address,
-            weight: settings.weight,
-            tags: settings.tags.iter().map(Into::into).collect(),
-            meta: settings.meta.clone().into(),
-            ..Service::new(&settings.name, settings.port)
-        };
-        service.validate(Strictness::Strict)?;
-
-        let count = check_count(settings.checks.len(), CHECKS_MAX)?;
-        Ok(Self {
-            checks: service_checks(&settings.checks, origin)?,
-            check_ids: (0..count).map(|index| default_check_id(&service.id, index, count)).collect(),
-            reserves_check_ids: false,
-            service,
-            origin,
-            written: Written::Native(settings),
-            added: Vec::new(),
-        })
+    fn check(&self, source: &Json) -> Result<AddedCheck, InvalidDefinition> {
+        let written: ConsulCheck = source.decode()?;
+        // Another release may spell the same check differently.
+        let source = Json::of(&written);
+        Ok(AddedCheck { check: consul_checks(&[written], Origin::Client)?.remove(0), source })
     }
 
-    fn of_consul(written: ConsulService, origin: Origin) -> Result<Self, InvalidDefinition> {
-        let service = written.service();
-        service.validate(Strictness::Lenient)?;
-
-        check_count(written.checks.len(), CHECKS_MAX)?;
-        Ok(Self {
-            checks: consul_check::validate(&written.checks, origin)?,
-            check_ids: written.checks.iter().map(|check| check.id.clone()).collect(),
-            reserves_check_ids: true,
-            service,
-            origin,
-            written: Written::Consul(written),
-            added: Vec::new(),
-        })
+    fn edit(&self, service: &Json, id: &str, check: Option<&Json>) -> Result<Definition, InvalidDefinition> {
+        let mut service: ConsulService = service.decode()?;
+        let check: Option<ConsulCheck> = check.map(Json::decode).transpose()?;
+        match service.checks.iter().position(|old| old.id == id) {
+            Some(index) => drop(service.checks.splice(index..=index, check)),
+            None => service.checks.extend(check),
+        }
+        Written::Consul(service).define(Origin::Client)
     }
 }
 
-/// The words for the definition with this ID in a message.
-pub(crate) fn owner_name(id: &str) -> String {
-    if id == NODE_ID { "the node".to_owned() } else { format!("the service '{}'", printable(id)) }
+/// The node, with the checks that Consul's files have for it.
+pub(crate) fn define_node(checks: Vec<ConsulCheck>) -> Result<Definition, InvalidDefinition> {
+    let valid = consul_checks(&checks, Origin::Configuration)?;
+    Definition::of_node(valid, Json::of(&ConsulService { checks, ..ConsulService::default() }))
 }
 
-fn check_count(count: usize, max: usize) -> Result<usize, InvalidDefinition> {
-    if count > max { Err(InvalidDefinition::TooManyChecks { count, max }) } else { Ok(count) }
+fn define_native(
+    settings: &ServiceSettings,
+    source: Source,
+    origin: Origin,
+) -> Result<Definition, InvalidDefinition> {
+    let service = Service {
+        id: settings.effective_id().into(),
+        address: settings.address,
+        weight: settings.weight,
+        tags: settings.tags.iter().map(Into::into).collect(),
+        meta: settings.meta.clone().into(),
+        ..Service::new(&settings.name, settings.port)
+    };
+    service.validate(Strictness::Strict)?;
+
+    let count = check_count(settings.checks.len(), CHECKS_MAX)?;
+    let checks =
+        service_checks(&settings.checks, origin).map_err(|error| InvalidDefinition::Check(error.into()))?;
+    let check_ids = (0..count).map(|index| default_check_id(&service.id, index, count)).collect();
+    Ok(Definition { check_ids, ..Definition::new(service, checks, source, origin) })
+}
+
+fn define_consul(
+    written: &ConsulService,
+    source: Source,
+    origin: Origin,
+) -> Result<Definition, InvalidDefinition> {
+    let service = written.service();
+    service.validate(Strictness::Lenient)?;
+    check_count(written.checks.len(), CHECKS_MAX)?;
+
+    let checks = consul_checks(&written.checks, origin)?;
+    let renamed =
+        written.checks.iter().filter_map(|check| Some((check.former_id.clone()?, check.id.clone())));
+    Ok(Definition { renamed_checks: renamed.collect(), ..Definition::new(service, checks, source, origin) })
+}
+
+fn consul_checks(written: &[ConsulCheck], origin: Origin) -> Result<Vec<ServiceCheck>, InvalidDefinition> {
+    consul_check::validate(written, origin).map_err(|error| InvalidDefinition::Check(error.into()))
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
-    use serfdom_discovery::service::CheckStatus;
+    use serfdom_discovery::check::service::{Kind, OnRegistration};
+    use serfdom_discovery::service::{CheckStatus, InvalidService};
 
     use super::*;
-    use crate::checks::service::{Kind, OnRegistration};
     use crate::config::consul::json;
 
     fn native(service: Value) -> Result<Definition, InvalidDefinition> {
-        Definition::new(Written::Native(serde_json::from_value(service).expect("known keys")), Origin::Client)
+        Written::Native(serde_json::from_value(service).expect("known keys")).define(Origin::Client)
     }
 
     fn consul(service: Value) -> Result<Definition, InvalidDefinition> {
         let service = json::service(service, &mut Vec::new()).expect("known keys");
-        Definition::new(Written::Consul(service), Origin::Client)
+        Written::Consul(service).define(Origin::Client)
     }
 
     #[test]
@@ -236,6 +168,24 @@ mod tests {
         let other = consul(json!({"Name": "web", "Check": {"TTL": "1s"}})).expect("valid");
         assert_eq!(other.checks[0].kind, rules(CheckStatus::Failing, OnRegistration::KeepsReport));
         assert_eq!([own.check_ids, other.check_ids], [["service:web"]; 2]);
+    }
+
+    #[test]
+    fn stored_source_gives_the_same_definition() {
+        let checks =
+            json!([{"http": "https://a/up", "every": "1.5s", "tls_skip_verify": true}, {"ttl": "1h"}]);
+        let own = native(json!({"name": "web", "port": 80, "meta": {"a": "b"}, "checks": checks}));
+        let check = json!({"GRPC": "a:1", "Interval": "90s", "Status": "warning", "Notes": "why"});
+        let other = consul(json!({"Name": "web.shop", "Address": "[::1]", "Check": check}));
+        let disk =
+            serde_json::from_value(json!({"id": "disk", "name": "disk", "ttl": "1m"})).expect("known keys");
+
+        for definition in [own, other, define_node(vec![disk])].map(|it| it.expect("valid")) {
+            assert_eq!(
+                AgentFormats.service(&definition.source, definition.origin).expect("valid"),
+                definition
+            );
+        }
     }
 
     #[test]

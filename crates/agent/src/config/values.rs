@@ -5,13 +5,13 @@ use std::fmt;
 
 use serde_json::{Map, Value};
 use serfdom::settings_table::{self as table, ValueType};
+use serfdom_discovery::check::without_password;
 
 use super::diagnostic::{Diagnostic, Kind, Location};
 use super::keys;
 use super::settings::Settings;
 use super::validate::{ValueError, validate};
 use super::value_type::Decode;
-use crate::checks::without_password;
 use crate::seeds::{entries_of, shown};
 
 /// The value of a setting.

@@ -6,15 +6,16 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use serfdom::Serf;
 use serfdom_client::remote::queries::Availability;
+use serfdom_discovery::check::Check;
+use serfdom_discovery::check::service::ServiceCheck;
+use serfdom_discovery::definition::NODE_ID;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::service::CheckResult;
 use serfdom_discovery::service::announcement::Announcement;
 use tokio::sync::Mutex;
 
 use super::local::handle::LocalNode;
-use crate::checks::Check;
-use crate::checks::service::ServiceCheck;
-use crate::config::service::NODE_ID;
+use crate::checks::attempt;
 use crate::model::availability::availability_of;
 
 /// Most attempts of the checks of services that one test makes at a time.
@@ -76,13 +77,13 @@ impl LocalAvailability {
 }
 
 async fn attempt_of_node(check: Check) -> Option<Failure> {
-    let error = check.attempt().await.into_result().err()?;
-    let error = check.without_output(&error).to_owned();
+    let error = attempt(&check).await.into_result().err()?;
+    let error = check.test.without_output(&error).to_owned();
     Some(Failure { service: None, check: check.name, error })
 }
 
 async fn attempt_of_service(id: String, check: ServiceCheck) -> Option<Failure> {
-    let error = check.attempts()?.attempt().await.into_result().err()?;
+    let error = attempt(check.attempts()?).await.into_result().err()?;
     let error = check.public_error(&error);
     Some(Failure { service: (id != NODE_ID).then_some(id), check: check.name, error })
 }

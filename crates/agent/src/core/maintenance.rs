@@ -15,16 +15,17 @@ use serfdom_client::remote::wire::{
     DRAIN_TIMEOUT, MemberDrain, MemberWeight, RESTART_TIMEOUT, RestartRequest, STATUS_TIMEOUT, UNKNOWN_CALL,
     name,
 };
+use serfdom_discovery::check::service::public_reason;
 use serfdom_discovery::health::{DRAINED_TAG, is_drained};
+use serfdom_discovery::local::error::RegistryError;
+use serfdom_discovery::local::replies::Changed;
 use serfdom_discovery::service::announcement::DRAIN_REASON_MAX;
 
 use super::Core;
-use super::local::error::{RegistryError, TagsError};
+use super::local::error::TagsError;
 use super::local::handle::LocalNode;
-use super::local::replies::Changed;
 use super::peers::{self, PeerError};
 use super::restart::RestartError;
-use crate::checks::service::public_reason;
 use crate::support::text::{logged_name, lossy};
 
 type Result<T> = std::result::Result<T, MaintenanceError>;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::checks::service::Origin;
+use serfdom_discovery::check::service::Origin;
+use serfdom_discovery::definition::admission::check_size;
+
 use crate::config::ServiceSettings;
-use crate::config::service::admission::check_size;
-use crate::config::service::{Definition as Validated, Written};
+use crate::config::service::Written;
 use crate::config::service_file::decode;
 pub use crate::config::service_file::{Definition, InvalidFile};
 
@@ -47,6 +48,6 @@ pub fn parse(text: &str) -> Result<Vec<Definition>, InvalidFile> {
 /// A client cannot register the service. The text has the mistake and its remedy.
 pub fn validate(settings: &ServiceSettings) -> Result<(), String> {
     let written = Written::Native(settings.clone());
-    let service = Validated::new(written, Origin::Client).map_err(|error| error.to_string())?;
+    let service = written.define(Origin::Client).map_err(|error| error.to_string())?;
     check_size([&service], &[]).map_err(|(_, error)| error.to_string())
 }

@@ -1,26 +1,14 @@
 //! Helpers for text that people read: quoting, escaping, errors of the operating system, and similar words.
 
-use std::fmt::Display;
-
 use serfdom::proto::serf::USER_EVENT_MAX;
 pub(crate) use serfdom_client::os_error;
-pub(crate) use serfdom_proto::text::{logged_name, lossy, printable, quote};
+pub(crate) use serfdom_proto::text::{list, logged_name, lossy, printable, quote};
 
 /// Formats the payload of an event or query for the log. A client can send a longer payload than the node
 /// accepts, so it is cut before it is escaped.
 pub(crate) fn logged_payload(payload: &[u8]) -> String {
     let len = payload.len().min(USER_EVENT_MAX);
     quote(&payload[..len])
-}
-
-/// Joins items with commas and a final "and".
-pub(crate) fn list(items: impl IntoIterator<Item: Display>) -> String {
-    let items: Vec<_> = items.into_iter().map(|item| item.to_string()).collect();
-    match items.split_last() {
-        None => "none".into(),
-        Some((last, [])) => last.clone(),
-        Some((last, others)) => format!("{} and {last}", others.join(", ")),
-    }
 }
 
 /// Returns the candidate that is most similar to a misspelt word, if any is similar enough.

@@ -121,6 +121,32 @@ pub(crate) struct Attempts {
     updates: u64,
 }
 
+impl AgentStats {
+    /// The results of a check of the service with this ID, or else of the node.
+    pub(crate) fn check(&mut self, service: Option<&str>, name: String) -> &mut Attempts {
+        match service {
+            Some(id) => self.service_checks.entry((id.to_owned(), name)).or_default(),
+            None => self.checks.entry(name).or_default(),
+        }
+    }
+
+    /// Replaces the checks of a service or of the node, each with whether it fails. Those that stay keep their counts.
+    pub(crate) fn set_checks(&mut self, service: Option<&str>, checks: Vec<(String, bool)>) {
+        let is_kept = |name: &str| checks.iter().any(|(kept, _)| kept == name);
+        if let Some(id) = service {
+            // A zero byte at its end gives the lowest later ID.
+            let own = (id.to_owned(), String::new())..(format!("{id}\0"), String::new());
+            self.service_checks.extract_if(own, |(_, name), _| !is_kept(name)).for_each(drop);
+        } else {
+            self.checks.retain(|name, _| is_kept(name));
+        }
+
+        for (name, is_failing) in checks {
+            self.check(service, name).set_failing(is_failing);
+        }
+    }
+}
+
 impl Attempts {
     /// Records the result of one attempt, and the state after it.
     pub(crate) fn record(&mut self, has_failed: bool, is_failing: bool) {

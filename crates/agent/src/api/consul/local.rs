@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use serde::Serialize;
 use serfdom::proto::trees::CollectTree;
+use serfdom_discovery::local::error::RegistryError;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::service::Service;
 
@@ -19,7 +20,6 @@ use super::filter::{Filter, shapes};
 use super::objects::{CheckObject, ServiceObject, node_checks, service_checks};
 use super::request::Context;
 use crate::config::consul::status::ConsulStatus;
-use crate::core::local::error::RegistryError;
 
 pub(super) fn routes() -> Router {
     Router::new()

@@ -10,13 +10,13 @@ use serde::{Serialize, Serializer};
 use serfdom::Name;
 use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::health::HealthStatus::Drained;
+use serfdom_discovery::definition::default_check_id;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::service::details::{NamedPort, ServiceLocality};
 use serfdom_discovery::service::{CheckResult, Service};
 use serfdom_discovery::text_map::TextMap;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::config::consul::check::default_check_id;
 use crate::config::consul::status::ConsulStatus;
 use crate::model::selection::Errors;
 

@@ -8,19 +8,20 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Deserializer, Value};
 use serfdom::Tags;
+use serfdom_discovery::check::Outcome;
+use serfdom_discovery::check::service::Origin;
+use serfdom_discovery::definition::{Definition, InvalidDefinition, Json, NODE_ID, Source};
 use serfdom_discovery::health::DRAINED_TAG;
+use serfdom_discovery::local::error::{InvalidChange, RegistryError};
+use serfdom_discovery::local::services::Services;
 use serfdom_discovery::service::CheckStatus;
 
 use super::error::{ApiError, ApiResult, bad_request, forbidden, not_found, server_error};
 use super::objects::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 use super::refusals::not_implemented;
 use super::request::Context;
-use crate::checks::outcome::Outcome;
-use crate::checks::service::Origin;
 use crate::config::consul::json::{self, Rejection};
-use crate::config::service::{Definition, NODE_ID, Written};
-use crate::core::local::error::{InvalidChange, RegistryError};
-use crate::core::local::services::Services;
+use crate::config::service::Written;
 use crate::core::reload::ReloadFailure;
 use crate::history::ServiceAction;
 use crate::model::tokens::Need;
@@ -59,11 +60,11 @@ async fn register_service(cx: Context, body: Bytes) -> ApiResult<()> {
     let with_earlier_checks = move |services: &Services| {
         let mut service = service.clone();
         if !replaces
-            && let Ok(Definition { written: Written::Consul(earlier), .. }) = services.registered(&service.id)
+            && let Ok(Definition { source: Source::Consul(earlier), .. }) = services.registered(&service.id)
         {
-            service.keep_checks_of(earlier);
+            service.keep_checks_of(&earlier.decode().map_err(InvalidDefinition::from)?);
         }
-        Ok(Definition::new(Written::Consul(service), Origin::Client)?)
+        Ok(Written::Consul(service).define(Origin::Client)?)
     };
     cx.access().local().define(with_earlier_checks).await.map(drop).map_err(registry_error)
 }
@@ -98,8 +99,9 @@ async fn register_check(cx: Context, body: Bytes) -> ApiResult<()> {
     }
     cx.api.remarks.log(&check.id, &remarks);
 
-    let with_check =
-        move |services: &Services| services.with_check(service.as_deref().unwrap_or(NODE_ID), &check);
+    let with_check = move |services: &Services| {
+        services.with_check(service.as_deref().unwrap_or(NODE_ID), &check.id, &Json::of(&check))
+    };
     cx.access().local().define(with_check).await.map(drop).map_err(registry_error)
 }
 

@@ -18,6 +18,8 @@ use serfdom::Tags;
 use serfdom::text::json::describe;
 use serfdom::text::{self, Decoded};
 use serfdom_discovery::health::{DRAINED, DRAINED_TAG};
+use serfdom_discovery::local::error::RegistryError;
+use serfdom_discovery::local::replies::Changed;
 use serfdom_discovery::tags;
 use utoipa::{IntoParams, ToSchema};
 
@@ -27,8 +29,7 @@ use super::parameters::NoParameters;
 use crate::config::ServiceSettings;
 use crate::config::service_file::{self, Definition};
 use crate::core::Core;
-use crate::core::local::error::{RegistryError, TagsError};
-use crate::core::local::replies::Changed;
+use crate::core::local::error::TagsError;
 use crate::history::ServiceAction;
 use crate::support::text::logged_name;
 

@@ -10,12 +10,12 @@ use serfdom_client::message::{
     MembersResponse, StatsResponse, TagsRequest,
 };
 use serfdom_client::{Pairs, Text, reply, reply_with};
+use serfdom_discovery::local::replies::Changed;
 
 use super::records::{conditions_response, member_record, utf8_pairs};
 use crate::core::catalog::{Incomplete, Published};
 use crate::core::info::Scripts;
 use crate::core::keys::{EncodedKey, KeyCommand, KeyOutcome};
-use crate::core::local::replies::Changed;
 use crate::core::member_filter::Filter;
 use crate::core::{Core, Removal};
 use crate::history::CheckErrors;

@@ -3,11 +3,11 @@
 use serfdom_client::message::{DoctorResponse, JoinResponse, KeyResponse};
 use serfdom_client::remote::values::Change;
 use serfdom_client::{Command, Request, reply, reply_with};
+use serfdom_discovery::local::error::RegistryError;
 
 use super::calls::call::{AgentCall, Call, QueryCall};
 use super::members_request::MembersRequest;
 use crate::api::access::Access;
-use crate::core::local::error::RegistryError;
 use crate::history::ServiceAction;
 use crate::model::tokens::{Need, Refusal, Right};
 

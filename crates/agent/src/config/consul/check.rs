@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::ops::Not;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Method;
 use hyper::header::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 use serfdom::duration::GoDuration;
+use serfdom_discovery::check::Check;
+use serfdom_discovery::check::service::{Kind, OnRegistration, Origin, ServiceCheck};
 use serfdom_discovery::service::ID_MAX;
 use serfdom_discovery::service::details::CheckDetails;
 
@@ -18,10 +21,9 @@ use crate::checks::endpoint::{Endpoint, InvalidAddress};
 use crate::checks::grpc::GrpcCheck;
 use crate::checks::http::{HttpCheck, Redirects};
 use crate::checks::request::Request;
-use crate::checks::service::{Kind, OnRegistration, Origin, ServiceCheck, TARGET_MAX};
 use crate::checks::tls::{Tls, Trust};
 use crate::checks::url::Url;
-use crate::checks::{Check, EVERY_MIN, Test};
+use crate::checks::{EVERY_MIN, TARGET_MAX, Test};
 use crate::support::duration_text::{self, is_unset};
 use crate::support::text::logged_name;
 
@@ -150,11 +152,6 @@ pub(crate) enum InvalidConsulCheck {
     LongRequest,
 }
 
-/// The ID that Consul's clients compute for the check at `index` of the `count` checks of a service.
-pub(crate) fn default_check_id(service: &str, index: usize, count: usize) -> String {
-    if count == 1 { format!("service:{service}") } else { format!("service:{service}:{}", index + 1) }
-}
-
 /// Validates the checks of one service.
 pub(crate) fn validate(
     written: &[ConsulCheck],
@@ -275,7 +272,7 @@ impl ConsulCheck {
                 .filter(|count| *count <= self.failures_before_critical),
             rises: self.success_before_passing.max(1),
             timeout: if timeout.is_zero() { default_timeout } else { timeout },
-            test,
+            test: Arc::new(test),
         };
         Ok(Kind::Attempts { check: Box::new(check), first_status: Some(self.status.into()) })
     }

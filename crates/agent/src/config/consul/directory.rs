@@ -10,6 +10,7 @@ use std::{fs, io, mem, slice};
 
 use serde_json::Value;
 use serfdom::proto::trees::CollectTree;
+use serfdom_discovery::check::service::Origin;
 
 use super::check::{ConsulCheck, validate};
 use super::definition::ConsulService;
@@ -17,7 +18,6 @@ use super::document::{Document, Malformed, has_suffix};
 use super::json::{self, Rejection, Remark, Unsupported};
 use super::unused::{Defined, files_below};
 use crate::checks::dialect::Dialect;
-use crate::checks::service::Origin;
 use crate::checks::target;
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Kind, Location};

@@ -7,13 +7,13 @@ mod rejection;
 mod service;
 
 use serde_json::Value;
+use serfdom_discovery::check::Outcome;
+use serfdom_discovery::check::service::Origin;
 
 use self::object::{Object, or_default};
 pub(crate) use self::rejection::{Rejection, Remark, Unsupported};
 use super::check::ConsulCheck;
 use super::definition::ConsulService;
-use crate::checks::outcome::Outcome;
-use crate::checks::service::Origin;
 
 /// Reads the service in a request.
 pub(crate) fn service(value: Value, remarks: &mut Vec<Remark>) -> Result<ConsulService, Rejection> {

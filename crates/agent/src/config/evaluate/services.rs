@@ -9,17 +9,18 @@ use std::path::Path;
 use serfdom::proto::serf;
 use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::services::ServiceSettings;
+use serfdom_discovery::check::service::Origin;
+use serfdom_discovery::check::{Check, all_failing};
+use serfdom_discovery::definition::Definition;
+use serfdom_discovery::definition::admission::{
+    CheckIds, all_passing, allow_services, check_names, check_node, check_size,
+};
 
-use crate::checks::service::Origin;
-use crate::checks::{Check, all_failing};
 use crate::config::collector::Collector;
 use crate::config::consul::check::ConsulCheck;
 use crate::config::consul::directory;
 use crate::config::diagnostic::{Kind, Location};
-use crate::config::service::admission::{
-    CheckIds, all_passing, allow_services, check_names, check_node, check_size,
-};
-use crate::config::service::{Definition, Written};
+use crate::config::service::{Written, define_node};
 use crate::support::text::printable;
 
 /// Where a service or a check of the node is written.
@@ -53,7 +54,7 @@ pub(super) fn evaluate(
     let mut index_of_id = BTreeMap::new();
     for (index, (place, service)) in written.iter().enumerate() {
         let first = *index_of_id.entry(service.id()).or_insert(index);
-        let service = match Definition::new(service.clone(), Origin::Configuration) {
+        let service = match service.define(Origin::Configuration) {
             Ok(service) => service,
             Err(problem) => {
                 place.reject(collector, problem);
@@ -100,7 +101,7 @@ fn node_definition(
     native: &[Check],
 ) -> Option<(Place, Definition)> {
     let define = |checks: &[ConsulCheck]| -> Result<Definition, Box<dyn Error>> {
-        let definition = Definition::of_node(checks.to_vec())?;
+        let definition = define_node(checks.to_vec())?;
         of_services.check(&definition)?;
         check_names(&definition, &all_passing(native))?;
         Ok(definition)

@@ -1,11 +1,12 @@
 //! The lists of event handlers, checks and templates. An invalid item is reported and left out.
 
 use serfdom::proto::serf::{self, PROTOCOL_VERSION_MIN};
+use serfdom_discovery::check::{Check, all_failing};
 use serfdom_discovery::health::with_failing;
 use serfdom_discovery::tags::fit;
 
+use crate::checks::CheckSettings;
 use crate::checks::settings::{InvalidCheck, node_check};
-use crate::checks::{Check, CheckSettings, all_failing};
 use crate::config::collector::Collector;
 use crate::config::diagnostic::{Fault, Kind};
 use crate::config::settings::Settings;

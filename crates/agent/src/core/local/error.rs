@@ -1,33 +1,32 @@
 //! Why a change of the local node has failed.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use serfdom::proto::serf::TagsTooLong;
+use serfdom_discovery::local::error as rules;
 
-use crate::config::service::admission::{AdmissionError, TooLarge};
-use crate::config::service::{InvalidDefinition, owner_name};
 use crate::model::tokens::Refusal;
 use crate::support::files::FileError;
-use crate::support::text::{list, logged_name, printable};
+use crate::support::text::printable;
 
 /// Why a change of the tags has failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TagsError {
     /// The tags exceed the 512 bytes of the protocol. Nothing has changed.
-    #[error("{TagsTooLong}")]
+    #[error("{}", rules::TagsError::TooLong)]
     TooLong,
     /// The tags would exceed that limit if all checks failed. Nothing has changed.
-    #[error("{TagsTooLong}, including the space reserved for the names of failing checks")]
+    #[error("{}", rules::TagsError::NoRoomForChecks)]
     NoRoomForChecks,
     /// The tags would exceed the 509 bytes of a node with services, if all checks failed. Nothing has changed.
-    #[error("{}", AdmissionError::LongTags)]
+    #[error("{}", rules::TagsError::NoRoomForServices)]
     NoRoomForServices,
     /// The change sets or deletes this tag, which comes from the setting of the same name. Nothing has changed.
-    #[error("the tag '{0}' comes from the setting '{0}'; change that setting, and restart the agent")]
+    #[error("{}", rules::TagsError::FromSetting(.0.clone()))]
     FromSetting(String),
     /// The node is leaving, or has stopped. Nothing has changed.
-    #[error("the agent is shutting down")]
+    #[error("{}", rules::TagsError::ShuttingDown)]
     ShuttingDown,
     /// The tags file cannot be written, for this reason. Nothing has changed.
     #[error("{0}")]
@@ -35,81 +34,6 @@ pub enum TagsError {
     /// The agent has the new tags, but other members may not have received them yet.
     #[error(transparent)]
     NotAnnounced(serfdom::Error),
-}
-
-/// Why a change of the services has failed. The text is the message for the client. Only
-/// [`Self::NotAnnounced`] follows a change.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum RegistryError {
-    /// The service or the report is invalid, or the node has no room for it.
-    #[error(transparent)]
-    Invalid(#[from] InvalidChange),
-    /// The client's token lacks the right for the service.
-    #[error(transparent)]
-    Refused(#[from] Refusal),
-    /// The node has no service with this ID.
-    #[error("this node has no service with the ID '{}'", logged_name(.0.as_bytes()))]
-    Unknown(String),
-    /// The node has no check with this ID.
-    #[error("this node has no check with the ID '{}'", logged_name(.0.as_bytes()))]
-    UnknownCheck(String),
-    /// The service with this ID comes from the configuration.
-    #[error("the service '{0}' is in the configuration; change it there and reload the agent, or drain it")]
-    Configured(String),
-    /// The file in the data directory cannot be written, for this reason.
-    #[error("the service is not registered, because the agent cannot store it: {0}")]
-    NotSaved(String),
-    /// The agent has made the change, and tries again to announce it.
-    #[error("the change has not been announced to other members yet: {0}")]
-    NotAnnounced(serfdom::Error),
-    #[error("the agent is shutting down")]
-    ShuttingDown,
-}
-
-/// What a client must change in its request.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum InvalidChange {
-    #[error(transparent)]
-    Definition(InvalidDefinition),
-    #[error(transparent)]
-    NotAdmitted(AdmissionError),
-    #[error(
-        "the service '{0}' has no check with 'ttl', so you cannot report a result for it; add one, or \
-         drain the service"
-    )]
-    NoTtlCheck(String),
-    #[error(
-        "the service '{id}' has no check '{}' with 'ttl'; it has {}",
-        logged_name(.name.as_bytes()),
-        list(.known.iter().map(String::as_str))
-    )]
-    UnknownTtlCheck { id: String, name: String, known: Vec<String> },
-    /// The check with this ID makes attempts.
-    #[error("the check '{0}' has no TTL, so you cannot report a result for it; register it with 'TTL'")]
-    NoTtl(String),
-    /// The service with this ID is written in another format than the check to add or remove.
-    #[error(
-        "the service '{0}' is not registered through Consul's API; register it again with all its checks"
-    )]
-    OtherFormat(String),
-    /// The check with this ID comes from a file.
-    #[error("the check '{0}' is in the configuration; change it there and reload the agent")]
-    ConfiguredCheck(String),
-}
-
-/// A configuration is valid, but the running node has no room for its services, their IDs, or its tags.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum NoRoomAfterReload {
-    #[error(transparent)]
-    Node(#[from] AdmissionError),
-    #[error("with {registered} registered by clients, {source}")]
-    Size { registered: usize, source: TooLarge },
-    #[error("{} conflicts with a service that a client has registered: {source}", owner_name(.id))]
-    CheckId { id: String, source: AdmissionError },
-    #[error("{}, with the checks that clients have added: {source}", owner_name(.id))]
-    AddedChecks { id: String, source: InvalidDefinition },
-    #[error("with the tags that clients have set: {0}")]
-    Tags(TagsError),
 }
 
 /// The tags leave no room for the drain that this file stores.
@@ -143,14 +67,25 @@ impl ReadError {
     }
 }
 
-impl From<InvalidDefinition> for RegistryError {
-    fn from(error: InvalidDefinition) -> Self {
-        InvalidChange::Definition(error).into()
+impl TagsError {
+    /// This type is public, and the one of the rules is not.
+    pub(super) fn of(error: rules::TagsError) -> Self {
+        match error {
+            rules::TagsError::TooLong => Self::TooLong,
+            rules::TagsError::NoRoomForChecks => Self::NoRoomForChecks,
+            rules::TagsError::NoRoomForServices => Self::NoRoomForServices,
+            rules::TagsError::FromSetting(key) => Self::FromSetting(key),
+            rules::TagsError::ShuttingDown => Self::ShuttingDown,
+            rules::TagsError::NotSaved(reason) => Self::NotSaved(reason),
+            rules::TagsError::NotAnnounced(cause) => {
+                cause.downcast_ref().cloned().map_or(Self::ShuttingDown, Self::NotAnnounced)
+            }
+        }
     }
 }
 
-impl From<AdmissionError> for RegistryError {
-    fn from(error: AdmissionError) -> Self {
-        InvalidChange::NotAdmitted(error).into()
+impl From<Refusal> for rules::RegistryError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(Arc::new(refusal))
     }
 }

@@ -14,15 +14,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use serfdom::Tags;
+use serfdom_discovery::check::all_failing;
+use serfdom_discovery::local::actions::{Target, WriteError};
+use serfdom_discovery::local::stored::Stored;
+use serfdom_discovery::local::tags::LocalTags;
 use tokio::task::spawn_blocking;
 
-use super::actions::{Target, WriteError};
 use super::error::{NoRoomForDrain, ReadError, TagsError};
 use super::service_files::ServiceFiles;
-use super::stored::Stored;
-use super::tags::LocalTags;
+use super::stored::FileState;
 use super::unused::UnusedFile;
-use crate::checks::all_failing;
 use crate::config::{self, Config};
 use crate::support::files::{self, FileError};
 
@@ -97,7 +98,8 @@ impl Files {
                 return Ok(tags);
             }
 
-            tags.restore_drain().map_err(|source| NoRoomForDrain { path: path.clone(), source })?;
+            tags.restore_drain()
+                .map_err(|error| NoRoomForDrain { path: path.clone(), source: TagsError::of(error) })?;
             if !config.services.is_empty() && !tags.allows_services() {
                 return Err(NoRoomForDrain { path: path.clone(), source: TagsError::NoRoomForServices });
             }
@@ -110,7 +112,7 @@ impl Files {
         let Some(data_dir) = &self.data_dir else { return Ok(Stored::default()) };
 
         let files = ServiceFiles::open(data_dir, self.is_copy, unused)?;
-        let stored = files.stored().clone();
+        let stored = files.stored().to_stored();
         self.services = Some(Arc::new(Mutex::new(files)));
         Ok(stored)
     }
@@ -146,6 +148,7 @@ impl Files {
     }
 
     pub(super) async fn write_services(&self, change: Stored) -> Result<(), WriteError> {
+        let change = FileState::of(change).map_err(|error| WriteError::File(error.to_string()))?;
         self.with_services(|files| files.write(change)).await
     }
 

@@ -9,28 +9,30 @@ use std::time::Duration;
 use serfdom::proto::trees::CollectTree;
 use serfdom::{NodeState, Serf, Tags};
 use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::check::service::{Origin, ServiceCheck};
+use serfdom_discovery::check::{Check, Outcome};
+use serfdom_discovery::definition::{Definition, NODE_ID};
 use serfdom_discovery::health::{DRAINED, DRAINED_TAG};
+use serfdom_discovery::local::actions::Target;
+use serfdom_discovery::local::error::{NoRoomAfterReload, RegistryError};
+use serfdom_discovery::local::handover::Handover;
+use serfdom_discovery::local::replies::{Changed, ServiceResult};
+use serfdom_discovery::local::services::{Report, Services};
+use serfdom_discovery::local::state::{Local, Reload, TagChange};
 use serfdom_discovery::service::announcement::Announcement;
 use serfdom_discovery::service::placement::Layout;
 use serfdom_discovery::service::{Service, shell_word};
+use serfdom_proto::swim::Instant;
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use super::actions::Target;
-use super::error::{NoRoomAfterReload, RegistryError, TagsError};
+use super::error::TagsError;
 use super::files::Files;
-use super::handover::Handover;
-use super::replies::{Changed, ServiceResult, TagsResult};
-use super::services::{Report, Services};
-use super::shared::Shared;
-use super::state::{Local, TagChange};
-use crate::checks::Check;
-use crate::checks::outcome::Outcome;
-use crate::checks::service::{Origin, ServiceCheck};
+use super::shared::{Shared, local_config};
 use crate::config::reload::Plan;
-use crate::config::service::{Definition, Written};
+use crate::config::service::Written;
 use crate::config::{Config, ServiceSettings};
-use crate::model::tokens::Token;
+use crate::model::tokens::{Need, Right, Token};
 
 /// Longest wait of a handover for the earlier changes. A disk that hangs must not prevent a restart.
 const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -129,9 +131,8 @@ impl LocalNode {
     /// Adds a service, or replaces the registered one with its ID. A drain stays, and so do the states of equal checks.
     pub(crate) async fn register(&self, settings: ServiceSettings) -> Result<Registered, RegistryError> {
         let id = settings.effective_id().to_owned();
-        let warning = self
-            .define(move |_| Ok(Definition::new(Written::Native(settings.clone()), Origin::Client)?))
-            .await?;
+        let warning =
+            self.define(move |_| Ok(Written::Native(settings.clone()).define(Origin::Client)?)).await?;
         Ok(Registered { id, warning })
     }
 
@@ -144,7 +145,9 @@ impl LocalNode {
         let token = self.token.clone();
         let checked = move |services: &Services| -> Result<Definition, RegistryError> {
             let definition = define(services)?;
-            services.check_rights(token.as_deref(), &definition)?;
+            services
+                .changed_by(&definition)
+                .try_for_each(|id| check_right(token.as_deref(), services, id))?;
             Ok(definition)
         };
         self.request_services(|local, now| Ok(local.register(Box::new(checked), now))).await
@@ -152,7 +155,9 @@ impl LocalNode {
 
     /// Removes a registered service. A full disk does not prevent that, but causes a warning.
     pub(crate) async fn deregister(&self, id: &str) -> Result<Option<String>, RegistryError> {
-        self.request_services(|local, now| Ok(local.deregister(id, self.token.clone(), now))).await
+        let token = self.token.clone();
+        let guard = move |services: &Services, id: &str| check_right(token.as_deref(), services, id);
+        self.request_services(|local, now| Ok(local.deregister(id, Some(Box::new(guard)), now))).await
     }
 
     /// Records the report of an application for its `ttl` check with this name, or for all. The error is its note.
@@ -164,7 +169,7 @@ impl LocalNode {
     ) -> Result<(), RegistryError> {
         let report = Report::OfService { id, check, result };
         let reported = self.request_services(|local, now| {
-            local.services().check_right(self.token.as_deref(), id)?;
+            check_right(self.token.as_deref(), local.services(), id)?;
             Ok(local.report(report, now))
         });
         reported.await.map(drop)
@@ -175,7 +180,7 @@ impl LocalNode {
         let report = Report::OfCheck { id, outcome };
         let reported = self.request_services(|local, now| {
             if let Ok((service, _)) = local.services().find_check(id) {
-                local.services().check_right(self.token.as_deref(), &service)?;
+                check_right(self.token.as_deref(), local.services(), &service)?;
             }
             Ok(local.report(report, now))
         });
@@ -204,7 +209,7 @@ impl LocalNode {
         reason: &str,
     ) -> Result<Option<String>, RegistryError> {
         let changed = self.request_services(|local, now| {
-            local.services().check_right(self.token.as_deref(), id)?;
+            check_right(self.token.as_deref(), local.services(), id)?;
             Ok(local.set_drain(id, is_drained, reason, now))
         });
         let warning = changed.await?;
@@ -232,7 +237,7 @@ impl LocalNode {
         weight: Option<u16>,
     ) -> Result<Option<String>, RegistryError> {
         let changed = self.request_services(|local, now| {
-            local.services().check_right(self.token.as_deref(), id)?;
+            check_right(self.token.as_deref(), local.services(), id)?;
             Ok(local.set_weight(id, weight, now))
         });
         changed.await
@@ -256,7 +261,7 @@ impl LocalNode {
 
     /// Checks that the node has room for the services of a reload, together with the registered ones.
     pub(crate) fn check_reload(&self, plan: &Plan) -> Result<(), NoRoomAfterReload> {
-        self.shared.read(|local| local.check_reload(plan))
+        self.shared.read(|local| local.check_reload(&reload_of(plan)))
     }
 
     /// Applies the tags, checks and services of a plan that [`Self::check_reload`] has accepted. The future waits until
@@ -267,15 +272,18 @@ impl LocalNode {
         &self,
         plan: &Plan,
     ) -> Result<impl Future<Output = Result<(), TagsError>> + use<>, TagsError> {
-        let reply = self.shared.change(|local, now| local.reload(plan, now))?;
+        let reply =
+            self.shared.change(|local, now| local.reload(&reload_of(plan), now)).map_err(TagsError::of)?;
 
         let node = self.clone();
-        Ok(async move { node.receive(reply).await.unwrap_or(Err(TagsError::ShuttingDown)).map(drop) })
+        Ok(async move {
+            node.receive(reply).await.ok_or(TagsError::ShuttingDown)?.map_err(TagsError::of).map(drop)
+        })
     }
 
     /// Checks that an agent with this configuration can keep all tags and registered services. It changes nothing.
     pub(crate) fn check_restart(&self, config: &Config) -> Result<(), NoRoomAfterReload> {
-        self.shared.read(|local| local.check_restart(config))
+        self.shared.read(|local| local.check_restart(&local_config(config)))
     }
 
     /// Stops the checks, completes the earlier changes, and returns the state for the next agent.
@@ -315,9 +323,9 @@ impl LocalNode {
 
     // Requests
 
-    async fn request_tags(&self, change: TagChange) -> TagsResult {
+    async fn request_tags(&self, change: TagChange) -> Result<Changed, TagsError> {
         let reply = self.request(|local, now| local.change_tags(change, now));
-        self.receive(reply).await.unwrap_or(Err(TagsError::ShuttingDown))
+        self.receive(reply).await.ok_or(TagsError::ShuttingDown)?.map_err(TagsError::of)
     }
 
     async fn request_services(
@@ -347,4 +355,19 @@ impl LocalNode {
             () = ended => None,
         }
     }
+}
+
+/// Checks that a token has the right for the service with this ID. A free ID needs no right, and `None` has all.
+fn check_right(token: Option<&Token>, services: &Services, id: &str) -> Result<(), RegistryError> {
+    let need = match services.name_of(id) {
+        Some(name) => Need::Name(Right::Service, name),
+        // A check of the node takes all services out.
+        None if id == NODE_ID => Need::RpcAuth,
+        None => Need::AnyToken,
+    };
+    Ok(token.map_or(Ok(()), |token| token.check(need))?)
+}
+
+fn reload_of(plan: &Plan) -> Reload {
+    Reload { tags: plan.tags.clone(), checks: plan.checks.clone(), services: plan.services.clone() }
 }

@@ -16,7 +16,7 @@ use serfdom::text::decode;
 use serfdom_discovery::names::stable_hash;
 
 use super::error::ReadError;
-use super::stored::{Header, Stored};
+use super::stored::{FileState, Header};
 use super::unused::UnusedFile;
 use crate::support::files::{self, FileError};
 
@@ -32,7 +32,7 @@ const MERGED_MIN: u64 = 256 << 10;
 pub(super) struct ServiceFiles {
     document: PathBuf,
     log: PathBuf,
-    stored: Stored,
+    stored: FileState,
     /// `None` until the first write, and after a failed one.
     lengths: Option<Lengths>,
     /// The hash of the document that this process has written.
@@ -52,7 +52,7 @@ struct Lengths {
 /// The readable content of both files.
 #[derive(Default)]
 struct Content {
-    stored: Stored,
+    stored: FileState,
     has_log: bool,
     /// Whether the log follows another document, and is not used.
     is_log_outdated: bool,
@@ -100,12 +100,12 @@ impl ServiceFiles {
         })
     }
 
-    pub(super) fn stored(&self) -> &Stored {
+    pub(super) fn stored(&self) -> &FileState {
         &self.stored
     }
 
     /// Stores a change. After an error, the next write removes whatever the files have of it.
-    pub(super) fn write(&mut self, mut change: Stored) -> Result<(), FileError> {
+    pub(super) fn write(&mut self, mut change: FileState) -> Result<(), FileError> {
         if !self.stored.reduce(&mut change) && (self.lengths.is_some() || !self.is_outdated) {
             return Ok(());
         }
@@ -152,7 +152,7 @@ impl ServiceFiles {
     }
 
     /// Returns the new length of the log.
-    fn append(&self, length: u64, change: &Stored) -> io::Result<u64> {
+    fn append(&self, length: u64, change: &FileState) -> io::Result<u64> {
         let mut lines = line(change)?;
         if length == 0 {
             lines.splice(..0, line(&Header::following(self.hash))?);
@@ -201,7 +201,7 @@ fn read(document: &Path, log: &Path) -> Result<Content, ReadError> {
     let mut found = None;
     if let Some(bytes) = read_if_present(document)? {
         let file = decode(&bytes);
-        if let Some(stored) = content.unless_damaged(Stored::decode(&file.text, document))? {
+        if let Some(stored) = content.unless_damaged(FileState::decode(&file.text, document))? {
             content.stored = stored;
             content.warning = file.warning();
             found = Some(hash(&file.text));
@@ -238,7 +238,7 @@ impl Content {
 fn replay<'a>(
     lines: impl Iterator<Item = &'a [u8]>,
     path: &Path,
-    stored: &mut Stored,
+    stored: &mut FileState,
 ) -> Result<(), ReadError> {
     let mut result = Ok(());
     for (number, line) in (2..).zip(lines).filter(|(_, line)| !line.trim_ascii().is_empty()) {

@@ -1,5 +1,5 @@
-//! What must survive a restart: the registered services as written, drains, weights and reports. [`Document`] is the
-//! format of `services.json`. A line of `services.log` is a [`Stored`] with the services that have changed.
+//! The formats of the service files. [`Document`] is `services.json`, and a line of `services.log` is a [`FileState`] with
+//! the services that have changed.
 
 mod format_1;
 
@@ -9,17 +9,19 @@ use std::ops::Not;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use serfdom::proto::trees::CollectTree;
 use serfdom::text::json::describe;
+use serfdom_discovery::check::Outcome;
+use serfdom_discovery::definition::{Json, owner_name};
+use serfdom_discovery::local::stored::{Stored, StoredService};
 use serfdom_discovery::service::CheckStatus;
 
 use super::error::ReadError;
-use crate::checks::outcome::Outcome;
-use crate::checks::service::Origin;
 use crate::config::ServiceSettings;
 use crate::config::consul::check::ConsulCheck;
 use crate::config::consul::definition::ConsulService;
 use crate::config::consul::status::ConsulStatus;
-use crate::config::service::{Definition, Written, owner_name};
+use crate::config::service::Written;
 use crate::support::text::list;
 
 /// The newest format of both files. Each format adds keys, and a document has the lowest one that has all its keys.
@@ -28,16 +30,16 @@ const FORMAT: u32 = 3;
 /// The stored state of the node, or a change of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Stored {
+pub(super) struct FileState {
     /// By ID, configured ones too. The node has the empty ID. In a change, an empty service is removed.
-    pub(super) services: BTreeMap<String, StoredService>,
+    pub(super) services: BTreeMap<String, FileService>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) node_drain_reason: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct StoredService {
+pub(super) struct FileService {
     /// What a client has registered.
     #[serde(skip_serializing_if = "Option::is_none")]
     registered: Option<ServiceSettings>,
@@ -59,16 +61,16 @@ pub(super) struct StoredService {
     pub(super) failing: BTreeMap<String, String>,
     /// The last reports for the other `ttl` checks, by name, unless a registration has the same result.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) reports: BTreeMap<String, StoredReport>,
+    pub(super) reports: BTreeMap<String, FileReport>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-pub(super) struct StoredReport {
+pub(super) struct FileReport {
     status: ConsulStatus,
     output: String,
 }
 
-/// The content of `services.json`. It has each field of [`StoredService`] for all services.
+/// The content of `services.json`. It has each field of [`FileService`] for all services.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct Document {
@@ -81,18 +83,18 @@ struct Document {
     drained: BTreeSet<String>,
     failing: BTreeMap<String, BTreeMap<String, String>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    reports: BTreeMap<String, BTreeMap<String, StoredReport>>,
+    reports: BTreeMap<String, BTreeMap<String, FileReport>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     drain_reasons: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    weights: Vec<StoredWeight>,
+    weights: Vec<FileWeight>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     node_drain_reason: String,
 }
 
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-struct StoredWeight {
+struct FileWeight {
     id: String,
     weight: u16,
 }
@@ -139,7 +141,20 @@ impl Document {
     }
 }
 
-impl Stored {
+impl FileState {
+    pub(super) fn of(stored: Stored) -> serde_json::Result<Self> {
+        let mut services = BTreeMap::new();
+        for (id, service) in stored.services {
+            services.insert(id, FileService::of(service)?);
+        }
+        Ok(Self { services, node_drain_reason: stored.node_drain_reason })
+    }
+
+    pub(super) fn to_stored(&self) -> Stored {
+        let services = self.services.iter().map(|(id, service)| (id.clone(), service.to_stored()));
+        Stored { services: services.collect_tree(), node_drain_reason: self.node_drain_reason.clone() }
+    }
+
     /// Reads the text of `services.json`.
     pub(super) fn decode(text: &str, path: &Path) -> Result<Self, ReadError> {
         Header::decode(text.as_bytes(), path)?;
@@ -160,7 +175,7 @@ impl Stored {
         for (id, reason) in document.drain_reasons {
             stored.service(id).drain_reason = reason;
         }
-        for StoredWeight { id, weight } in document.weights {
+        for FileWeight { id, weight } in document.weights {
             stored.service(id).weight = Some(weight);
         }
         for (id, errors) in document.failing {
@@ -193,7 +208,7 @@ impl Stored {
                 document.drain_reasons.insert(id.clone(), service.drain_reason);
             }
             if let Some(weight) = service.weight {
-                document.weights.push(StoredWeight { id: id.clone(), weight });
+                document.weights.push(FileWeight { id: id.clone(), weight });
             }
             if service.is_drained {
                 document.drained.insert(id);
@@ -215,13 +230,13 @@ impl Stored {
         owners.iter().map(|(obstacle, owners)| format!("{obstacle} {}", list(owners))).collect()
     }
 
-    fn service(&mut self, id: String) -> &mut StoredService {
+    fn service(&mut self, id: String) -> &mut FileService {
         self.services.entry(id).or_default()
     }
 
     /// Removes from a change what has no effect. Returns whether something is left.
     pub(super) fn reduce(&self, change: &mut Self) -> bool {
-        let empty = StoredService::default();
+        let empty = FileService::default();
         change.services.retain(|id, service| self.services.get(id).unwrap_or(&empty) != service);
         !change.services.is_empty() || change.node_drain_reason != self.node_drain_reason
     }
@@ -232,7 +247,7 @@ impl Stored {
 
         let mut services = BTreeMap::new();
         for (id, service) in change.services {
-            let old = if service == StoredService::default() {
+            let old = if service == FileService::default() {
                 self.services.remove(&id)
             } else {
                 self.services.insert(id.clone(), service)
@@ -243,7 +258,7 @@ impl Stored {
     }
 }
 
-impl StoredService {
+impl FileService {
     pub(super) fn registration(&self) -> Option<Written> {
         self.consul.clone().map(Written::Consul).or_else(|| self.registered.clone().map(Written::Native))
     }
@@ -266,14 +281,6 @@ impl StoredService {
         obstacles
     }
 
-    /// Takes what clients have written of a definition.
-    pub(super) fn set_definition(&mut self, definition: &Definition) {
-        if definition.origin == Origin::Client {
-            self.set_registration(&definition.written);
-        }
-        self.added_checks.clone_from(&definition.added);
-    }
-
     pub(super) fn set_registration(&mut self, written: &Written) {
         (self.registered, self.consul) = match written {
             Written::Native(settings) => (Some(settings.clone()), None),
@@ -281,26 +288,37 @@ impl StoredService {
         };
     }
 
-    /// Whether it has a drain, a weight, a report or an added check.
-    pub(super) fn has_state(&self) -> bool {
-        self.is_drained
-            || self.weight.is_some()
-            || !self.failing.is_empty()
-            || !self.reports.is_empty()
-            || !self.added_checks.is_empty()
-    }
-
-    /// The last report for the `ttl` check of this name.
-    pub(super) fn outcome(&self, name: &str) -> Option<Outcome> {
-        match self.reports.get(name) {
-            Some(report) => Some(Outcome::new(report.status.into(), &report.output)),
-            None => self.failing.get(name).map(|error| Outcome::new(CheckStatus::Failing, error)),
+    fn of(stored: StoredService) -> serde_json::Result<Self> {
+        let StoredService { registration, added_checks, is_drained, drain_reason, weight, reports } = stored;
+        let added_checks = added_checks.iter().map(Json::decode).collect::<Result<_, _>>()?;
+        let mut service = Self { added_checks, is_drained, drain_reason, weight, ..Self::default() };
+        if let Some(source) = registration {
+            service.set_registration(&Written::decode(&source)?);
         }
-    }
-}
 
-impl From<Outcome> for StoredReport {
-    fn from(outcome: Outcome) -> Self {
-        Self { status: outcome.status.into(), output: outcome.output }
+        for (name, Outcome { status, output }) in reports {
+            if status == CheckStatus::Failing {
+                service.failing.insert(name, output);
+            } else {
+                service.reports.insert(name, FileReport { status: status.into(), output });
+            }
+        }
+        Ok(service)
+    }
+
+    fn to_stored(&self) -> StoredService {
+        let failing = self.failing.iter().map(|(name, error)| (name, CheckStatus::Failing, error));
+        let others = self.reports.iter().map(|(name, report)| (name, report.status.into(), &report.output));
+        let reports =
+            failing.chain(others).map(|(name, status, output)| (name.clone(), Outcome::new(status, output)));
+
+        StoredService {
+            registration: self.registration().as_ref().map(Written::encode),
+            added_checks: self.added_checks.iter().map(Json::of).collect(),
+            is_drained: self.is_drained,
+            drain_reason: self.drain_reason.clone(),
+            weight: self.weight,
+            reports: reports.collect_tree(),
+        }
     }
 }

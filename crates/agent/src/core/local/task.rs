@@ -8,6 +8,11 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serfdom::{NodeState, Serf, Tags};
+use serfdom_discovery::check::Check;
+use serfdom_discovery::local::actions::{Action, CheckKey, Target, Write, WriteError};
+use serfdom_discovery::local::handover::Handover;
+use serfdom_discovery::local::state::{Local, Restored};
+use serfdom_discovery::local::tags::LocalTags;
 use serfdom_discovery::service::announcement::Records;
 use serfdom_discovery::service::placement::{PartChange, place};
 use serfdom_discovery::tags::fit;
@@ -15,16 +20,12 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::actions::{Action, CheckKey, Target, Write, WriteError};
 use super::error::{NoRoomForDrain, ReadError};
 use super::files::Files;
 use super::handle::LocalNode;
-use super::handover::Handover;
 use super::shared::{Shared, Work};
-use super::state::{Local, Restored};
-use super::tags::LocalTags;
 use super::unused::UnusedFile;
-use crate::checks::Check;
+use crate::checks::repeat;
 use crate::config::Config;
 use crate::history::History;
 use crate::telemetry::Telemetry;
@@ -83,15 +84,14 @@ impl RestoredTags {
         let stored = files.read_services(&mut unused)?;
         let restored =
             Restored { files: files.targets(), tags, stored, report_age: files.read_report_age(), handover };
-        let local = Local::new(config, restored, telemetry, history, Instant::now());
 
-        let shared = Arc::new(Shared::new(local));
+        let shared = Arc::new(Shared::new(config, restored, telemetry, history));
         let mut worker =
             Worker { shared, files: Arc::new(files), attempts: BTreeMap::new(), next_start: Instant::now() };
         for action in worker.shared.poll().actions {
             // A starting node has no other work.
             if let Action::StartCheck(key, check) = action {
-                let due = worker.shared.read(|local| local.next_attempt(&key));
+                let due = worker.shared.next_attempt(&key);
                 worker.start_check(key, check, due);
             }
         }
@@ -212,22 +212,22 @@ impl Worker {
 
 async fn make_attempts(shared: Arc<Shared>, key: CheckKey, check: Box<Check>, start: Instant) {
     sleep_until(start).await;
-    check
-        .repeat(|outcome| shared.change(|local, now| local.record_attempt(&key, &check, outcome, now)))
+    repeat(&check, |outcome| shared.change(|local, now| local.record_attempt(&key, &check, outcome, now)))
         .await;
 }
 
 async fn write(content: Write, files: Arc<Files>, serf: &Serf) -> (Target, Result<(), WriteError>) {
     let target = content.target();
+    let not_announced = |error: serfdom::Error| WriteError::Node(Arc::new(error));
     let result = match content {
         Write::ServicesFile(stored) => files.write_services(stored).await,
         Write::TagsFile(tags) => files.write_tags(tags).await,
         Write::DrainFile(is_drained) => files.write_drain(is_drained).await,
         Write::LastReportFile => files.write_last_report().await,
-        Write::MemberState(records) => announce(&records, serf).await.map_err(WriteError::from),
+        Write::MemberState(records) => announce(&records, serf).await.map_err(not_announced),
         // Only checks that a reload has removed can exceed the room. The removal of their names announces all tags.
         Write::Tags(tags) if !fit(&tags) => Ok(()),
-        Write::Tags(tags) => serf.set_tags(tags).await.map_err(WriteError::from),
+        Write::Tags(tags) => serf.set_tags(tags).await.map_err(not_announced),
     };
     (target, result)
 }

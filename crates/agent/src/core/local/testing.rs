@@ -1,18 +1,11 @@
 //! Configurations and services for tests.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
-use crate::checks::service::Origin;
-use crate::config::consul;
-use crate::config::service::{Definition, Written};
 use crate::config::{Config, HostNames, Loaded, ServiceSettings, Sources, load};
 use crate::history::History;
 use crate::support::files::testing::Directory;
 use crate::telemetry::{self, Telemetry};
-
-pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 pub(super) fn loaded(settings: &Value) -> Loaded {
     let directory = Directory::private();
@@ -34,13 +27,4 @@ pub(super) fn history() -> History {
 
 pub(super) fn settings(name: &str, port: u16, checks: Value) -> ServiceSettings {
     serde_json::from_value(json!({"name": name, "port": port, "checks": checks})).expect("known keys")
-}
-
-pub(super) fn registration(name: &str, port: u16, checks: Value) -> Definition {
-    Definition::new(Written::Native(settings(name, port, checks)), Origin::Client).expect("valid")
-}
-
-pub(super) fn consul_registration(service: Value) -> Definition {
-    let service = consul::json::service(service, &mut Vec::new()).expect("known keys");
-    Definition::new(Written::Consul(service), Origin::Client).expect("valid")
 }

@@ -1,12 +1,12 @@
 //! Why a valid call has failed.
 
+use serfdom_discovery::local::error::RegistryError;
 use tokio::task::JoinError;
 
 use crate::core::catalog::Incomplete;
 use crate::core::health::NoHealth;
 use crate::core::jobs::NoChoice;
 use crate::core::keys::rotation::RotationError;
-use crate::core::local::error::RegistryError;
 use crate::core::values::error::ValueError;
 use crate::model::selection::UnknownService;
 

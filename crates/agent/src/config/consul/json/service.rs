@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use serfdom_discovery::check::service::Origin;
+use serfdom_discovery::definition::default_check_id;
 use serfdom_discovery::service::WEIGHT_DEFAULT;
 use serfdom_discovery::service::details::{NamedPort, ServiceLocality, TaggedAddress};
 
 use super::check;
 use super::object::{Object, is_blank, or_default};
 use super::rejection::{Rejection, Remark, Unsupported};
-use crate::checks::service::Origin;
-use crate::config::consul::check::{ConsulCheck, default_check_id};
+use crate::config::consul::check::ConsulCheck;
 use crate::config::consul::definition::ConsulService;
 
 const NUMBER: &str = "a number from 0 to 65535, without quotes";

@@ -2,11 +2,11 @@
 
 use futures_util::FutureExt;
 use serde_json::json;
+use serfdom_discovery::local::state::DELAY;
 use serfdom_discovery::testing::decode;
 use tokio::time::advance;
 
 use super::*;
-use crate::core::local::state::DELAY;
 use crate::core::local::task::{LocalTask, RestoredTags};
 use crate::core::local::testing::{config, history, settings, telemetry};
 use crate::support::files::testing::Directory;
@@ -54,7 +54,10 @@ async fn dropped_registration_is_completed() {
         states.changed().await.expect("the node runs");
     }
     let stored = Files::of(&config).read_services(&mut Vec::new()).expect("valid");
-    assert_eq!(stored.services["web"].registration(), Some(Written::Native(settings("web", 80, json!([])))));
+    assert_eq!(
+        stored.services["web"].registration,
+        Some(Written::Native(settings("web", 80, json!([]))).encode())
+    );
 }
 
 #[tokio::test]

@@ -3,8 +3,9 @@
 use serde_json::json;
 
 use super::*;
-use crate::core::local::stored::StoredService;
-use crate::core::local::testing::registration;
+use crate::config::service::Written;
+use crate::core::local::stored::FileService;
+use crate::core::local::testing::settings;
 use crate::support::files::testing::Directory;
 
 fn open(directory: &Directory) -> (ServiceFiles, usize) {
@@ -12,15 +13,15 @@ fn open(directory: &Directory) -> (ServiceFiles, usize) {
     (ServiceFiles::open(directory.path(), false, &mut unused).expect("readable"), unused.len())
 }
 
-fn change(names: impl IntoIterator<Item = impl ToString>, port: u16) -> Stored {
+fn change(names: impl IntoIterator<Item = impl ToString>, port: u16) -> FileState {
     let service = |name: String| {
-        let mut stored = StoredService::default();
-        stored.set_registration(&registration(&name, port, json!([])).written);
+        let mut stored = FileService::default();
+        stored.set_registration(&Written::Native(settings(&name, port, json!([]))));
         (name, stored)
     };
-    Stored {
+    FileState {
         services: names.into_iter().map(|name| service(name.to_string())).collect(),
-        ..Stored::default()
+        ..FileState::default()
     }
 }
 
@@ -42,7 +43,7 @@ fn names(files: &ServiceFiles) -> String {
 fn few_services_need_no_log() {
     let directory = Directory::new();
     let (mut files, _) = open(&directory);
-    files.write(Stored::default()).expect("nothing to write");
+    files.write(FileState::default()).expect("nothing to write");
     assert!(!files.document.exists());
 
     for name in ["a", "b"] {
@@ -88,7 +89,7 @@ fn log_of_an_earlier_document_is_not_used() {
     let directory = Directory::new();
     let mut files = with_log(&directory);
     files
-        .write(Stored { services: [("b".into(), StoredService::default())].into(), ..Stored::default() })
+        .write(FileState { services: [("b".into(), FileService::default())].into(), ..FileState::default() })
         .expect("written");
     let log = fs::read(&files.log).expect("written");
 
@@ -187,5 +188,5 @@ fn copy_of_a_directory_uses_neither_file() {
     let mut unused = Vec::new();
     let files = ServiceFiles::open(directory.path(), true, &mut unused).expect("readable");
 
-    assert_eq!((files.stored, unused.len()), (Stored::default(), 2));
+    assert_eq!((files.stored, unused.len()), (FileState::default(), 2));
 }

@@ -1,0 +1,91 @@
+//! Health checks: how often they run, and what their results mean. The caller makes the attempts.
+
+pub mod service;
+pub(crate) mod state;
+
+use std::any::Any;
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::service::CheckStatus;
+
+/// A check with valid settings.
+#[derive(Clone, Debug, derive_more::PartialEq, Eq)]
+pub struct Check {
+    pub name: String,
+    pub every: Duration,
+    pub falls: u32,
+    /// Failed attempts in a row after which the check warns, until they reach `falls`.
+    pub warns: Option<u32>,
+    pub rises: u32,
+    pub timeout: Duration,
+    pub test: Arc<dyn Test>,
+}
+
+/// What an attempt does, such as an HTTP request. Only the caller knows how to run it.
+pub trait Test: Any + Debug + Send + Sync {
+    fn equals(&self, other: &dyn Any) -> bool;
+
+    /// Whether it runs a command of the operator, whose output explains a failure.
+    fn is_command(&self) -> bool;
+
+    /// The error of an attempt without what the server or the command has sent, which may be secret.
+    fn without_output<'a>(&self, error: &'a str) -> &'a str;
+}
+
+impl PartialEq for dyn Test {
+    fn eq(&self, other: &Self) -> bool {
+        self.equals(other)
+    }
+}
+
+impl Eq for dyn Test {}
+
+/// The result of one attempt of a check, or one report of an application.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outcome {
+    pub status: CheckStatus,
+    /// The reason for the status. It may be empty.
+    pub output: String,
+}
+
+impl Outcome {
+    pub fn new(status: CheckStatus, output: impl Into<String>) -> Self {
+        Self { status, output: output.into() }
+    }
+
+    /// A warning counts as a success.
+    pub fn into_result(self) -> Result<(), String> {
+        if self.status == CheckStatus::Failing { Err(self.output) } else { Ok(()) }
+    }
+}
+
+impl From<Result<(), String>> for Outcome {
+    fn from(result: Result<(), String>) -> Self {
+        match result {
+            Ok(()) => Self::new(CheckStatus::Passing, ""),
+            Err(error) => Self::new(CheckStatus::Failing, error),
+        }
+    }
+}
+
+/// The value of the tag if all checks fail.
+pub fn all_failing(checks: &[Check]) -> String {
+    let mut names: Vec<_> = checks.iter().map(|check| check.name.as_str()).collect();
+    names.sort_unstable();
+    names.join(",")
+}
+
+/// Hides `USER:PASSWORD` in a URL, which need not be valid or have a scheme.
+pub fn without_password(url: &str) -> String {
+    let scheme =
+        url.split_once("://").map(|(scheme, _)| scheme).filter(|scheme| !scheme.contains(['@', '/']));
+    let (start, rest) = url.split_at(scheme.map_or(0, |scheme| scheme.len() + "://".len()));
+
+    let authority = rest.split(['/', '?']).next().unwrap_or_default();
+    match authority.rfind('@') {
+        Some(at) => format!("{start}(not shown){}", &rest[at..]),
+        None => url.to_owned(),
+    }
+}

@@ -1,0 +1,206 @@
+//! Whether a check of the node or of a service fails, and how its results change that.
+
+use std::fmt::Display;
+use std::num::NonZeroU32;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Check, Outcome};
+use crate::service::{CheckResult, CheckStatus, NO_RESULT};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct State {
+    status: CheckStatus,
+    has_result: bool,
+    /// Number of results in a row that contradict [`Self::is_failing`].
+    streak: u32,
+    /// Number of results in a row that have ended such a streak, while they are too few to decide.
+    return_streak: u32,
+    /// The last error of a failing check, or else the output of the last outcome, for all members.
+    error: String,
+}
+
+/// A [`State`] as it passes to another version of the agent.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct HandedState {
+    is_failing: bool,
+    is_warning: bool,
+    has_result: bool,
+    streak: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    return_streak: Option<NonZeroU32>,
+    error: String,
+}
+
+impl State {
+    pub(crate) fn without_result(is_failing: bool) -> Self {
+        Self::initial(if is_failing { CheckStatus::Failing } else { CheckStatus::Passing })
+    }
+
+    /// The state before the first attempt.
+    pub(crate) fn initial(status: CheckStatus) -> Self {
+        let error = if status == CheckStatus::Failing { NO_RESULT } else { "" };
+        Self { status, has_result: false, streak: 0, return_streak: 0, error: error.to_owned() }
+    }
+
+    /// The state after an outcome that decides alone.
+    pub(crate) fn of(outcome: &Outcome) -> Self {
+        Self {
+            status: outcome.status,
+            has_result: true,
+            streak: 0,
+            return_streak: 0,
+            error: outcome.output.clone(),
+        }
+    }
+
+    pub(crate) fn status(&self) -> CheckStatus {
+        self.status
+    }
+
+    pub(crate) fn is_failing(&self) -> bool {
+        self.status == CheckStatus::Failing
+    }
+
+    /// The argument of [`Self::of`].
+    pub(crate) fn outcome(&self) -> Outcome {
+        Outcome::new(self.status(), &self.error)
+    }
+
+    /// Records the outcome of an attempt. Returns whether it is the first one or changes the status.
+    pub(crate) fn record_outcome(&mut self, check: &Check, outcome: &Outcome) -> bool {
+        let (before, is_first) = (self.status, !self.has_result);
+        let has_failed = outcome.status == CheckStatus::Failing;
+
+        let in_a_row = self.count(has_failed);
+        let needed = if has_failed { check.falls } else { check.rises };
+
+        if is_first || in_a_row >= needed {
+            *self = Self::of(outcome);
+        } else if has_failed && check.warns.is_some_and(|warns| in_a_row >= warns) {
+            *self = Self { status: CheckStatus::Warning, streak: in_a_row, ..Self::of(outcome) };
+        } else if outcome.status == self.status {
+            self.error.clone_from(&outcome.output);
+        }
+        is_first || self.status != before
+    }
+
+    /// Returns the number of such results in a row. It is the maximum if they have already decided.
+    fn count(&mut self, has_failed: bool) -> u32 {
+        if has_failed != self.is_failing() {
+            self.return_streak = 0;
+            self.streak += 1;
+            self.streak
+        } else if self.streak > 0 || self.return_streak > 0 {
+            self.streak = 0;
+            self.return_streak += 1;
+            self.return_streak
+        } else {
+            u32::MAX
+        }
+    }
+
+    /// Like [`Self::record_outcome`], for a check that only passes or fails.
+    pub(crate) fn record(&mut self, check: &Check, error: Option<&str>) -> bool {
+        let status = if error.is_some() { CheckStatus::Failing } else { CheckStatus::Passing };
+        self.record_outcome(check, &Outcome::new(status, error.unwrap_or_default()))
+    }
+
+    /// False while the check fails only for lack of a result.
+    pub(crate) fn is_decided(&self) -> bool {
+        self.has_result || !self.is_failing()
+    }
+
+    pub(crate) fn result(&self, name: &str) -> CheckResult {
+        CheckResult {
+            name: name.into(),
+            is_failing: self.is_failing(),
+            error: self.error.clone(),
+            is_warning: self.status == CheckStatus::Warning,
+            details: None,
+        }
+    }
+}
+
+impl From<&State> for HandedState {
+    fn from(state: &State) -> Self {
+        Self {
+            is_failing: state.is_failing(),
+            is_warning: state.status == CheckStatus::Warning,
+            has_result: state.has_result,
+            streak: state.streak,
+            return_streak: NonZeroU32::new(state.return_streak),
+            error: state.error.clone(),
+        }
+    }
+}
+
+impl From<&HandedState> for State {
+    fn from(handed: &HandedState) -> Self {
+        let status = match (handed.is_failing, handed.is_warning) {
+            (true, _) => CheckStatus::Failing,
+            (false, true) => CheckStatus::Warning,
+            (false, false) => CheckStatus::Passing,
+        };
+        Self {
+            status,
+            has_result: handed.has_result,
+            streak: handed.streak,
+            return_streak: handed.return_streak.map_or(0, NonZeroU32::get),
+            error: handed.error.clone(),
+        }
+    }
+}
+
+/// Logs a result of a check. `has_changed` is true for the first one, and for one that changes the status.
+pub(crate) fn log_result(check: impl Display, result: &Result<(), String>, has_changed: bool) {
+    match result {
+        Ok(()) if has_changed => log::info!(target: "agent", "{check} is passing"),
+        Ok(()) => {}
+        Err(reason) if has_changed => log::warn!(target: "agent", "{check} is failing: {reason}"),
+        Err(reason) => log::debug!(target: "agent", "an attempt of {check} failed: {reason}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing::formats::config;
+
+    fn check(falls: u32) -> Check {
+        config(&json!({"checks": [{"falls": falls, "rises": 2}]})).checks.remove(0)
+    }
+
+    #[test]
+    fn first_result_decides_and_later_ones_need_a_streak() {
+        let check = check(3);
+        let mut state = State::without_result(true);
+        let record = |result| {
+            state.record(&check, (result == '-').then_some("refused"));
+            if state.is_failing() { '-' } else { '+' }
+        };
+        assert_eq!("+--+---+-++".chars().map(record).collect::<String>(), "++++++----+");
+    }
+
+    #[test]
+    fn failures_warn_before_they_decide_also_across_handovers() {
+        let check = Check { warns: Some(2), ..check(4) };
+        for (results, wanted) in
+            [("+-----++", "++ww---+"), ("+--+-++", "++wwww+"), ("--+----", "----ww-"), ("+w+-ww", "+w+++w")]
+        {
+            let signs =
+                [('+', CheckStatus::Passing), ('w', CheckStatus::Warning), ('-', CheckStatus::Failing)];
+            let mut state = State::without_result(true);
+            let record = |result| {
+                let (_, status) = signs.into_iter().find(|(sign, _)| *sign == result).expect("a sign");
+                state.record_outcome(&check, &Outcome::new(status, ""));
+                state = State::from(&HandedState::from(&state));
+                signs.into_iter().find(|(_, status)| *status == state.status()).expect("a status").0
+            };
+            assert_eq!(results.chars().map(record).collect::<String>(), wanted, "{results}");
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! A service of this node with its checks, independent of the format that it was written in.
+
+pub mod admission;
+
+use std::error::Error;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serfdom_proto::text::{logged_name, printable};
+
+use crate::check::service::{Origin, ServiceCheck};
+use crate::service::{InvalidService, Service};
+
+/// Maximum number of checks of a service. Each one takes a task, and room in the member state.
+pub const CHECKS_MAX: usize = 64;
+/// Maximum number of Consul's checks of the node. A change of one announces all.
+const NODE_CHECKS_MAX: usize = 256;
+/// The ID of the definition that has Consul's checks of the node. No service has it.
+pub const NODE_ID: &str = "";
+
+/// A service with valid settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Definition {
+    /// It is not drained, and has no results of checks.
+    pub service: Service,
+    pub checks: Vec<ServiceCheck>,
+    /// For each check, the ID by which a client can name it without its service.
+    pub check_ids: Vec<String>,
+    pub origin: Origin,
+    /// The IDs that release 0.1.0 gave some `ttl` checks, each with the current ID. Applications may still report to them.
+    pub renamed_checks: Vec<(String, String)>,
+    pub source: Source,
+    /// The checks that clients have added to a definition of the configuration. They are the last of `checks`.
+    pub added: Vec<AddedCheck>,
+}
+
+/// A service as it was written. A restart stores this, and [`Formats`] turns it into a definition again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    Native(Json),
+    /// Clients can add and remove the checks of such a service one by one.
+    Consul(Json),
+}
+
+/// A check that a client has registered without a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AddedCheck {
+    /// Its name is its ID.
+    pub check: ServiceCheck,
+    pub source: Json,
+}
+
+/// A text that this crate only stores and compares.
+#[derive(Clone, derive_more::Debug, PartialEq, Eq)]
+#[debug("Json")] // URLs, headers and arguments may be secret.
+pub struct Json(Arc<str>);
+
+/// Reads services and checks as users write them. The caller owns these formats, and the tests that they describe.
+pub trait Formats: Send + Sync {
+    fn service(&self, source: &Source, origin: Origin) -> Result<Definition, InvalidDefinition>;
+
+    fn check(&self, source: &Json) -> Result<AddedCheck, InvalidDefinition>;
+
+    /// Adds, replaces or removes the check with this ID in a registered [`Source::Consul`].
+    fn edit(&self, service: &Json, id: &str, check: Option<&Json>) -> Result<Definition, InvalidDefinition>;
+}
+
+/// What is wrong with a service, and what to do.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidDefinition {
+    #[error(transparent)]
+    Service(#[from] InvalidService),
+    #[error("it has {count} checks, and the limit is {max}; remove some")]
+    TooManyChecks { count: usize, max: usize },
+    #[error("two checks have the ID '{}'; change one of them", logged_name(.0.as_bytes()))]
+    CheckIdTaken(String),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// A check breaks a rule of its format.
+    #[error(transparent)]
+    Check(Box<dyn Error + Send + Sync>),
+}
+
+impl Json {
+    /// # Panics
+    ///
+    /// The value has a map whose keys are not strings.
+    pub fn of(value: &impl Serialize) -> Self {
+        Self(serde_json::to_string(value).expect("all keys are strings").into())
+    }
+
+    pub fn decode<T: DeserializeOwned>(&self) -> serde_json::Result<T> {
+        serde_json::from_str(&self.0)
+    }
+}
+
+impl AddedCheck {
+    pub fn id(&self) -> &String {
+        &self.check.name
+    }
+}
+
+impl Definition {
+    /// A definition in which the name of each check is also its ID.
+    pub fn new(service: Service, checks: Vec<ServiceCheck>, source: Source, origin: Origin) -> Self {
+        Self {
+            service,
+            check_ids: checks.iter().map(|check| check.name.clone()).collect(),
+            checks,
+            origin,
+            renamed_checks: Vec::new(),
+            source,
+            added: Vec::new(),
+        }
+    }
+
+    /// The node, with the checks that Consul's files have for it.
+    pub fn of_node(checks: Vec<ServiceCheck>, source: Json) -> Result<Self, InvalidDefinition> {
+        let mut node = Self { source: Source::Consul(source), ..Self::bare_node() };
+        node.append(checks)?;
+        Ok(node)
+    }
+
+    /// The node without checks.
+    pub(super) fn bare_node() -> Self {
+        Self::new(
+            Service::new(NODE_ID, 0),
+            Vec::new(),
+            Source::Consul(Json("{}".into())),
+            Origin::Configuration,
+        )
+    }
+
+    pub fn id(&self) -> &str {
+        &self.service.id
+    }
+
+    pub fn is_node(&self) -> bool {
+        self.id() == NODE_ID
+    }
+
+    /// The IDs of its checks, without the added ones.
+    pub fn written_check_ids(&self) -> &[String] {
+        &self.check_ids[..self.check_ids.len() - self.added.len()]
+    }
+
+    /// Whether clients have no other names for its checks, so that no other service may have one of their IDs.
+    fn reserves_check_ids(&self) -> bool {
+        matches!(self.source, Source::Consul(_)) || !self.added.is_empty()
+    }
+
+    /// Replaces the checks that clients have added.
+    pub(super) fn with_added(mut self, added: Vec<AddedCheck>) -> Result<Self, InvalidDefinition> {
+        let count = self.written_check_ids().len();
+        self.checks.truncate(count);
+        self.check_ids.truncate(count);
+
+        self.append(added.iter().map(|added| added.check.clone()).collect())?;
+        self.added = added;
+        Ok(self)
+    }
+
+    fn append(&mut self, checks: Vec<ServiceCheck>) -> Result<(), InvalidDefinition> {
+        let max = if self.is_node() { NODE_CHECKS_MAX } else { CHECKS_MAX };
+        check_count(self.checks.len() + checks.len(), max)?;
+
+        for mut check in checks {
+            if self.check_ids.contains(&check.name) || self.checks.iter().any(|own| own.name == check.name) {
+                return Err(InvalidDefinition::CheckIdTaken(check.name));
+            }
+            // The node cannot be removed, and a client must not remove a service of the configuration.
+            check.remove_after = None;
+
+            self.check_ids.push(check.name.clone());
+            self.checks.push(check);
+        }
+        Ok(())
+    }
+}
+
+/// The words for the definition with this ID in a message.
+pub fn owner_name(id: &str) -> String {
+    if id == NODE_ID { "the node".to_owned() } else { format!("the service '{}'", printable(id)) }
+}
+
+pub fn check_count(count: usize, max: usize) -> Result<usize, InvalidDefinition> {
+    if count > max { Err(InvalidDefinition::TooManyChecks { count, max }) } else { Ok(count) }
+}
+
+/// The ID that Consul's clients compute for the check at `index` of the `count` checks of a service.
+pub fn default_check_id(service: &str, index: usize, count: usize) -> String {
+    if count == 1 { format!("service:{service}") } else { format!("service:{service}:{}", index + 1) }
+}

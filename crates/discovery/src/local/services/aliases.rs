@@ -1,0 +1,203 @@
+//! Alias checks. Each has the worst status among the checks and drains of a node and of one of its services.
+//!
+//! Their outputs quote no other output, which would grow without end in a cycle.
+
+use std::collections::BTreeMap;
+
+use serfdom_proto::swim::Instant;
+
+use super::Services;
+use super::entry::{Entry, RunningCheck};
+use crate::catalog::Catalog;
+use crate::check::Outcome;
+use crate::check::service::Kind;
+use crate::definition::NODE_ID;
+use crate::health::HealthStatus::Drained;
+use crate::node::Node;
+use crate::service::CheckResult;
+use crate::service::CheckStatus::{Failing, Passing, Warning};
+
+/// An alias check whose target is on another node.
+struct RemoteAlias {
+    /// The ID of the definition that has the check.
+    owner: String,
+    index: usize,
+    node: String,
+    service: String,
+}
+
+/// An alias check whose target is on this node.
+struct LocalAlias<'a> {
+    owner: &'a str,
+    index: usize,
+    outcome: Outcome,
+}
+
+impl Services {
+    /// Updates the aliases of targets on this node, which has this name, drain and checks of the setting `checks`.
+    ///
+    /// Their earlier states do not count. So a cycle fails only while it reaches another check that fails.
+    pub(in crate::local) fn update_local_aliases(
+        &mut self,
+        name: &str,
+        is_drained: bool,
+        node_checks: Vec<CheckResult>,
+        now: Instant,
+    ) {
+        if self.alias_checks().next().is_none() {
+            return;
+        }
+
+        let other_checks = |entry: &Entry| {
+            let others = entry.checks.iter().filter(|running| local_target(running, name).is_none());
+            outcome_of(entry.counts_as_drained(), others.map(RunningCheck::result))
+        };
+        let mut of_node = outcome_of(is_drained, node_checks);
+        if let Some(entry) = self.entries.get(NODE_ID) {
+            worsen(&mut of_node, &other_checks(entry));
+        }
+
+        let mut aliases = Vec::new();
+        let mut followers = BTreeMap::<&str, Vec<usize>>::new();
+        for (owner, index, running) in self.alias_checks() {
+            let Some(target) = local_target(running, name) else { continue };
+            let mut outcome = of_node.clone();
+            followers.entry(NODE_ID).or_default().push(aliases.len());
+
+            if target != NODE_ID {
+                worsen(&mut outcome, &self.entries.get(target).map_or_else(|| missing(target), other_checks));
+                followers.entry(target).or_default().push(aliases.len());
+            }
+            aliases.push(LocalAlias { owner, index, outcome });
+        }
+        spread(&mut aliases, &followers);
+
+        let outcomes: Vec<_> =
+            aliases.into_iter().map(|it| (it.owner.to_owned(), it.index, it.outcome)).collect();
+        for (owner, index, outcome) in outcomes {
+            self.record_alias(&owner, index, outcome, now);
+        }
+    }
+
+    /// `name` is that of this node.
+    pub(in crate::local) fn has_remote_aliases(&self, name: &str) -> bool {
+        self.alias_checks().any(|(_, _, running)| local_target(running, name).is_none())
+    }
+
+    fn remote_aliases(&self, name: &str) -> Vec<RemoteAlias> {
+        let mut aliases = Vec::new();
+        for (owner, index, running) in self.alias_checks() {
+            if let Kind::Alias { node, service } = &running.check.kind
+                && local_target(running, name).is_none()
+            {
+                aliases.push(RemoteAlias {
+                    owner: owner.to_owned(),
+                    index,
+                    node: node.clone(),
+                    service: service.clone(),
+                });
+            }
+        }
+        aliases
+    }
+
+    /// Updates the aliases of targets on other nodes. `name` is that of this node.
+    pub(in crate::local) fn update_remote_aliases(&mut self, name: &str, catalog: &Catalog, now: Instant) {
+        let mut nodes = BTreeMap::new();
+        for RemoteAlias { owner, index, node, service } in self.remote_aliases(name) {
+            let outcome = match *nodes.entry(node.clone()).or_insert_with(|| find_node(catalog, &node)) {
+                Some(member) => remote_outcome(member, &service),
+                None => Outcome::new(Failing, format!("the aliased node '{node}' is not a member")),
+            };
+            self.record_alias(&owner, index, outcome, now);
+        }
+    }
+
+    /// Each with the ID of its definition, and its position there.
+    fn alias_checks(&self) -> impl Iterator<Item = (&str, usize, &RunningCheck)> {
+        self.entries.aliasing().flat_map(|entry| {
+            let aliases = entry.checks.iter().enumerate().filter(|(_, running)| running.is_alias());
+            aliases.map(|(index, running)| (entry.definition.id(), index, running))
+        })
+    }
+
+    /// Only a change counts, because the metrics would count each update as a failure.
+    fn record_alias(&mut self, owner: &str, index: usize, outcome: Outcome, now: Instant) {
+        let running = &self.entries[owner].checks[index];
+        let outcome = Outcome::new(outcome.status, running.check.public_error(&outcome.output));
+        if running.state.outcome() != outcome {
+            self.record(owner, index, outcome, now);
+        }
+    }
+}
+
+/// The ID of the target, if the check is an alias on the node with this name.
+fn local_target<'a>(running: &'a RunningCheck, name: &str) -> Option<&'a str> {
+    match &running.check.kind {
+        Kind::Alias { node, service } if node.is_empty() || node.eq_ignore_ascii_case(name) => Some(service),
+        _ => None,
+    }
+}
+
+/// Passes each problem on to the aliases that follow its owner. That ends, because an alias worsens at most twice.
+fn spread(aliases: &mut [LocalAlias<'_>], followers: &BTreeMap<&str, Vec<usize>>) {
+    let mut waiting: Vec<usize> =
+        (0..aliases.len()).filter(|&at| aliases[at].outcome.status != Passing).collect();
+    while let Some(at) = waiting.pop() {
+        let outcome = aliases[at].outcome.clone();
+        for &follower in followers.get(aliases[at].owner).into_iter().flatten() {
+            if worsen(&mut aliases[follower].outcome, &outcome) {
+                waiting.push(follower);
+            }
+        }
+    }
+}
+
+/// Names match in any case, unless a member has the exact one.
+fn find_node<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Node> {
+    catalog.nodes().filter(|node| node.name.eq_ignore_ascii_case(name)).max_by_key(|node| node.name == name)
+}
+
+/// An unreachable member counts as alive. Otherwise aliases would remove instances that the guard keeps.
+fn remote_outcome(node: &Node, id: &str) -> Outcome {
+    if !node.is_alive() {
+        return Outcome::new(Failing, format!("the aliased node has the status {}", node.status.as_str()));
+    }
+
+    let mut outcome = outcome_of(node.tagged.has(Drained), node.checks());
+    if id != NODE_ID {
+        let of_service = match node.services.iter().find(|service| service.id == id) {
+            Some(service) => outcome_of(service.is_drained, service.checks.iter().cloned()),
+            None => missing(id),
+        };
+        worsen(&mut outcome, &of_service);
+    }
+    outcome
+}
+
+fn outcome_of(is_drained: bool, checks: impl IntoIterator<Item = CheckResult>) -> Outcome {
+    if is_drained {
+        return Outcome::new(Failing, "the aliased service or node is drained");
+    }
+
+    let mut outcome = Outcome::new(Passing, "");
+    for check in checks.into_iter().filter(|check| check.status() != Passing) {
+        let output = format!("the aliased check '{}' is {}", check.name, check.status().as_str());
+        worsen(&mut outcome, &Outcome::new(check.status(), output));
+    }
+    outcome
+}
+
+fn missing(id: &str) -> Outcome {
+    Outcome::new(Failing, format!("the aliased node has no service with the ID '{id}'"))
+}
+
+/// Replaces an outcome if the other one is worse. Returns whether it is.
+fn worsen(outcome: &mut Outcome, other: &Outcome) -> bool {
+    let is_worse =
+        matches!((outcome.status, other.status), (Passing, Warning) | (Passing | Warning, Failing));
+    if is_worse {
+        outcome.clone_from(other);
+    }
+    is_worse
+}
