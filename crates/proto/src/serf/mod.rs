@@ -45,6 +45,8 @@ mod lamport;
 mod layer;
 mod mark;
 mod member;
+#[doc(hidden)]
+pub mod member_reader;
 mod members;
 mod message;
 mod names;

@@ -1,9 +1,9 @@
 //! Follows the members in steps, for programs that keep an index of a large cluster.
 
-use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
 
+use serfdom_proto::serf::member_reader::{AdmittedMember, MemberReader};
 use serfdom_proto::serf::state::MemberState;
 use serfdom_proto::serf::trust::Role;
 use serfdom_proto::serf::{Member, Node};
@@ -49,7 +49,8 @@ use crate::node::serf::types::convert_member;
 #[debug("MemberUpdates")]
 pub struct MemberUpdates<I = Name, A = Address> {
     node: Arc<SharedMachine<Node>>,
-    reader: Arc<Mutex<Reader>>,
+    /// It is only locked under the lock of the node.
+    reader: Arc<Mutex<MemberReader>>,
     signal: watch::Receiver<()>,
     types: PhantomData<fn() -> (I, A)>,
 }
@@ -74,71 +75,9 @@ pub struct MemberUpdate<I = Name, A = Address> {
     pub role: Option<Role>,
 }
 
-/// The position of one reader. It is only locked under the lock of the node.
-#[derive(Default)]
-struct Reader {
-    /// Whether all members are unread.
-    is_behind: bool,
-    unread: BTreeSet<Name>,
-    /// The members that the reader has. At most these can be unread without being listed.
-    known: BTreeSet<Name>,
-    /// The members that were silent when they were read. The end of that is no change of the member table.
-    silent: BTreeSet<Name>,
-    /// The version of the member list at which `silent` was last compared.
-    silent_version: u64,
-}
-
-impl Reader {
-    fn record(&mut self, node: &Node, name: &Name) {
-        if self.is_behind {
-            return;
-        }
-        // Members that come and go between two reads leave nothing behind.
-        if self.known.contains(name) || node.has_member(name.as_bytes()) {
-            self.unread.insert(name.clone());
-        } else {
-            self.unread.remove(name);
-        }
-    }
-
-    fn take(&mut self, node: &Node, max: usize) -> Vec<Name> {
-        if self.is_behind {
-            self.is_behind = false;
-            self.unread = node.member_names().collect();
-        }
-        if self.silent_version != node.members_version() {
-            self.silent_version = node.members_version();
-            let released = self.silent.extract_if(.., |name| node.silent_member(name.as_bytes()).is_none());
-            self.unread.extend(released);
-        }
-
-        std::iter::from_fn(|| self.unread.pop_first()).take(max).collect()
-    }
-
-    fn read(&mut self, node: &Node, name: Name, dates: &Dates) -> MemberUpdate {
-        let silent = node.silent_member(name.as_bytes());
-        let is_silent = silent.is_some();
-        if is_silent {
-            self.silent.insert(name.clone());
-        }
-
-        let listed = silent.or_else(|| node.member(name.as_bytes()));
-        let (member, role) = listed.and_then(|member| node.admit_member(member)).unzip();
-        if member.is_some() {
-            self.known.insert(name.clone());
-        } else {
-            self.known.remove(&name);
-        }
-
-        let condition = node.condition(name.as_bytes()).map(|condition| Condition::of(condition, dates));
-        let state = node.last_member_state(name.as_bytes());
-        MemberUpdate { name, member, is_silent, condition, state, role: role.flatten() }
-    }
-}
-
 impl<I: Identity, A: NodeAddress> MemberUpdates<I, A> {
     pub(super) fn new(node: Arc<SharedMachine<Node>>) -> (Follower, Self) {
-        let reader = Arc::new(Mutex::new(Reader { is_behind: true, ..Reader::default() }));
+        let reader = Arc::new(Mutex::new(MemberReader::default()));
         let (sender, signal) = watch::channel(());
         let follower = Follower { reader: Arc::downgrade(&reader), signal: sender, seen: None };
         (follower, Self { node, reader, signal, types: PhantomData })
@@ -158,7 +97,13 @@ impl<I: Identity, A: NodeAddress> MemberUpdates<I, A> {
             }
 
             let dates = Dates::now();
-            names.into_iter().map(|name| reader.read(node, name, &dates)).collect()
+            let read = |name: Name| {
+                let AdmittedMember { member, is_silent, state, role, .. } = reader.read(node, &name);
+                let condition =
+                    node.condition(name.as_bytes()).map(|condition| Condition::of(condition, &dates));
+                MemberUpdate { name, member, is_silent, condition, state, role }
+            };
+            names.into_iter().map(read).collect()
         });
 
         let convert = |MemberUpdate { name, member, is_silent, condition, state, role }| {
@@ -182,7 +127,7 @@ impl<I: Identity, A: NodeAddress> MemberUpdates<I, A> {
 
 /// The node's side of [`MemberUpdates`].
 pub(super) struct Follower {
-    reader: Weak<Mutex<Reader>>,
+    reader: Weak<Mutex<MemberReader>>,
     signal: watch::Sender<()>,
     seen: Option<Progress>,
 }

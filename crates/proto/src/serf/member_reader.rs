@@ -1,0 +1,88 @@
+//! Reads the members that have changed, for drivers that keep an index of them.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use super::member::Member;
+use super::node::Node;
+use super::state::MemberState;
+use super::trust::Role;
+use crate::swim::Name;
+
+/// A member as service discovery may use it.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct AdmittedMember {
+    /// `None` if the node does not list or [admit](Node::admit_member) it.
+    pub member: Option<Member>,
+    /// Whether it appears as it was before it failed, because the node itself may be cut off.
+    pub is_silent: bool,
+    /// See [`Node::last_member_state`].
+    pub state: MemberState,
+    /// Its role, if the node enforces roles.
+    pub role: Option<Role>,
+}
+
+/// The position of one reader in the changes of a node. At first, all members count as changed.
+#[derive(Debug, Default)]
+pub struct MemberReader {
+    /// False while all members are unread.
+    has_begun: bool,
+    unread: BTreeSet<Name>,
+    /// The members that the reader has. At most these can be unread without being listed.
+    known: BTreeSet<Name>,
+    /// The members that were silent when they were read. The end of that is no change of the member table.
+    silent: BTreeSet<Name>,
+    /// The version of the member list at which `silent` was last compared.
+    silent_version: u64,
+}
+
+impl MemberReader {
+    /// Notes that a member or its state has changed.
+    pub fn record(&mut self, node: &Node, name: &Name) {
+        if !self.has_begun {
+            return;
+        }
+        // Members that come and go between two reads leave nothing behind.
+        if self.known.contains(name) || node.has_member(name.as_bytes()) {
+            self.unread.insert(name.clone());
+        } else {
+            self.unread.remove(name);
+        }
+    }
+
+    /// Returns up to `max` names, each of which must then be [read](Self::read).
+    pub fn take(&mut self, node: &Node, max: usize) -> Vec<Name> {
+        if !self.has_begun {
+            self.has_begun = true;
+            self.unread = node.member_names().collect();
+        }
+        if self.silent_version != node.members_version() {
+            self.silent_version = node.members_version();
+            let released = self.silent.extract_if(.., |name| node.silent_member(name.as_bytes()).is_none());
+            self.unread.extend(released);
+        }
+
+        core::iter::from_fn(|| self.unread.pop_first()).take(max).collect()
+    }
+
+    /// The member as it is now.
+    pub fn read(&mut self, node: &Node, name: &Name) -> AdmittedMember {
+        let silent = node.silent_member(name.as_bytes());
+        let is_silent = silent.is_some();
+        if is_silent {
+            self.silent.insert(name.clone());
+        }
+
+        let listed = silent.or_else(|| node.member(name.as_bytes()));
+        let (member, role) = listed.and_then(|member| node.admit_member(member)).unzip();
+        if member.is_some() {
+            self.known.insert(name.clone());
+        } else {
+            self.known.remove(name);
+        }
+
+        let state = node.last_member_state(name.as_bytes());
+        AdmittedMember { member, is_silent, state, role: role.flatten() }
+    }
+}
