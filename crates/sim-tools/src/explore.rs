@@ -30,6 +30,9 @@ pub(crate) struct Explore {
     /// Run only the scenario with admin commands
     #[arg(long)]
     admins: bool,
+    /// Run only the scenario with service discovery
+    #[arg(long)]
+    discovery: bool,
 }
 
 /// Repeat a scenario, and print the trace of the nodes that broke a rule
@@ -56,6 +59,9 @@ pub(crate) struct Replay {
     /// Run the scenario with admin commands instead
     #[arg(long, conflicts_with_all = ["keep", "shrink", "theft"])]
     admins: bool,
+    /// Run the scenario with service discovery instead
+    #[arg(long, conflicts_with_all = ["keep", "shrink", "theft", "admins"])]
+    discovery: bool,
 }
 
 /// A scenario that depends only on its seed.
@@ -71,6 +77,11 @@ const THEFT: SeededScenario = SeededScenario {
     run: |seed, tracer| run_theft(seed, false, tracer),
 };
 const ADMINS: SeededScenario = SeededScenario { flag: "admins", subject: "admin commands", run: run_admins };
+const DISCOVERY: SeededScenario = SeededScenario {
+    flag: "discovery",
+    subject: "service discovery",
+    run: |seed, tracer| crate::discovery::run(seed, None, tracer),
+};
 
 impl SeededScenario {
     fn trace(&self, seed: u64, nodes: Option<&Vec<usize>>) -> String {
@@ -89,7 +100,7 @@ impl Explore {
         silence_panics();
 
         let mut is_clean = true;
-        let runs_all = !self.theft && !self.admins;
+        let runs_all = !self.theft && !self.admins && !self.discovery;
         if runs_all {
             let scenario = |seed| Scenario::draw(seed, self.nodes);
             is_clean &= self.search(
@@ -98,7 +109,7 @@ impl Explore {
                 |seed, violation| print_finding(&scenario(seed), violation.clone(), self.nodes, 60),
             );
         }
-        for (kind, is_chosen) in [(THEFT, self.theft), (ADMINS, self.admins)] {
+        for (kind, is_chosen) in [(THEFT, self.theft), (ADMINS, self.admins), (DISCOVERY, self.discovery)] {
             if runs_all || is_chosen {
                 is_clean &= self.search(
                     &format!("seeds with {}", kind.subject),
@@ -151,7 +162,8 @@ impl Replay {
         if let Some(keep) = &self.keep {
             scenario = scenario.keeping(keep);
         }
-        let kind = self.theft.then_some(&THEFT).or_else(|| self.admins.then_some(&ADMINS));
+        let kinds = [(&THEFT, self.theft), (&ADMINS, self.admins), (&DISCOVERY, self.discovery)];
+        let kind = kinds.into_iter().find_map(|(kind, is_chosen)| is_chosen.then_some(kind));
         let result = kind.map_or_else(|| run_scenario(&scenario, None), |kind| (kind.run)(self.seed, None));
         if let (Err(violation), true) = (&result, self.shrink) {
             print_finding(&scenario, violation.clone(), self.nodes, 400);

@@ -3,6 +3,7 @@
 
 mod bootstrap;
 mod coordinates;
+mod discovery;
 mod experiments;
 mod explore;
 mod fleet;

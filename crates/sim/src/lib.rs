@@ -36,6 +36,8 @@ pub use random::random;
 #[doc(hidden)]
 pub use runner::admins::run_admins;
 #[doc(hidden)]
+pub use runner::catch_panic;
+#[doc(hidden)]
 pub use runner::theft::run_theft;
 pub use runner::{Completed, TraceEvent, Tracer, run_scenario};
 pub use scenario::{Action, Scenario};

@@ -123,7 +123,12 @@ fn run_in_sites(scenario: &Scenario, sites: Vec<usize>, tracer: Tracer<'_>) -> R
     Ok(Completed { digest: runner.sim.digest(), time: runner.sim.elapsed(), steps: runner.sim.traffic.steps })
 }
 
-fn catch_panic(run: impl FnOnce() -> Verdict) -> Verdict {
+/// Runs a scenario.
+///
+/// # Errors
+///
+/// The first broken rule. A panic breaks a rule as well.
+pub fn catch_panic(run: impl FnOnce() -> Verdict) -> Verdict {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
         let literal = panic.downcast_ref::<&str>().map(ToString::to_string);
         let what = panic.downcast_ref().cloned().or(literal).unwrap_or_default();

@@ -427,6 +427,14 @@ impl Sim {
         self.drive(|testbed| testbed.command(at, command))
     }
 
+    /// See [`Node::take_changed_members`]. A node that is down has none.
+    #[doc(hidden)]
+    pub fn take_changed_members(&mut self, at: NodeIndex) -> Vec<Name> {
+        let mut names = Vec::new();
+        self.drive(|testbed| testbed.with_machine(at, |node, _| names = node.take_changed_members()));
+        names
+    }
+
     /// Makes one node join another.
     pub fn join(&mut self, at: NodeIndex, to: NodeIndex) -> CommandId {
         let peers = vec![self.peer(to)];
