@@ -74,6 +74,7 @@ pub mod command_line {
     pub use crate::model::tokens::token_entry;
     pub use crate::process::run_program;
     pub use crate::process::successor::restart_report;
+    pub use crate::remote::subscriber::{Subscriber, silence};
     pub use crate::remote::template_reporter::TemplateReporter;
     pub use crate::support::json::{to_string_line, to_string_pretty};
     pub use crate::support::platform::{SignalKind, listen_for};

@@ -1,16 +1,14 @@
-//! The rights of one connection. Each server states what its requests need in a file `rights.rs`.
+//! The rights of one connection.
 
 use std::fmt::Display;
 use std::sync::Arc;
 
-use serfdom_client::remote::wire::MemberDrain;
 use serfdom_discovery::definition::NODE_ID;
 use serfdom_discovery::local::error::RegistryError;
 use serfdom_discovery::node::Node;
 use tokio::sync::watch;
 
 use crate::core::Core;
-use crate::core::local::handle::LocalNode;
 use crate::history::{CheckErrors, ServiceAction};
 use crate::model::tokens::{Need, Refusal, Right, Token};
 use crate::support::text::logged_name;
@@ -39,13 +37,12 @@ impl Access {
         self.token.borrow().is_some()
     }
 
-    pub(super) fn token_name(&self) -> Option<String> {
+    fn token_name(&self) -> Option<String> {
         self.token.borrow().as_ref().map(|token| token.name.clone())
     }
 
-    /// The node for changes of services. It checks the right again, since an ID can pass to another service meanwhile.
-    pub(super) fn local(&self) -> LocalNode {
-        self.core.local().limited_to(self.token())
+    pub(super) fn core(&self) -> &Arc<Core> {
+        &self.core
     }
 
     /// The output of commands may be secret, so a token receives only what members announce.
@@ -174,47 +171,18 @@ impl Access {
         }
     }
 
-    /// Like [`Self::require_check`], and logs the name of the token.
-    pub(super) fn require_check_removal(&self, id: &str) -> Result<(), RegistryError> {
-        self.require_check(id)?;
-        self.log_write("deregister-check", id, 1);
-        Ok(())
-    }
-
-    /// A token can drain only services of this node. `member` is `None` for this node.
-    pub(super) fn require_drain(
-        &self,
-        member: Option<&str>,
-        drain: &MemberDrain,
-    ) -> Result<(), RegistryError> {
-        match &drain.service {
-            Some(id) if self.is_local(member) => self.require_service_drain(id, drain.drained),
-            _ => Ok(self.require(Need::RpcAuth)?),
-        }
-    }
-
     /// For the start or the end of the drain of a service of this node.
     pub(super) fn require_service_drain(&self, id: &str, is_drained: bool) -> Result<(), RegistryError> {
         let action = if is_drained { ServiceAction::Drain } else { ServiceAction::Undrain };
         self.require_service_change(action, id)
     }
 
-    /// The weight of a service needs the same rights as its drain.
-    pub(super) fn require_weight(&self, member: Option<&str>, id: &str) -> Result<(), RegistryError> {
-        if !self.is_local(member) {
-            return Ok(self.require(Need::RpcAuth)?);
-        }
-
-        self.require_service(id)?;
-        self.log_write("set-weight", id, 1);
-        Ok(())
-    }
-
-    fn is_local(&self, member: Option<&str>) -> bool {
+    /// Whether a request for this member concerns this node, as `None` does.
+    pub(super) fn is_local(&self, member: Option<&str>) -> bool {
         member.is_none_or(|member| member.as_bytes() == self.core.name().as_bytes())
     }
 
-    fn token(&self) -> Option<Arc<Token>> {
+    pub(super) fn token(&self) -> Option<Arc<Token>> {
         self.token.borrow().clone()
     }
 
@@ -235,7 +203,7 @@ impl Access {
         self.log_write(action, id, 1);
     }
 
-    fn log_write(&self, action: impl Display, name: &str, count: usize) {
+    pub(super) fn log_write(&self, action: impl Display, name: &str, count: usize) {
         let Some(token) = self.token() else { return };
 
         let name = logged_name(name.as_bytes());

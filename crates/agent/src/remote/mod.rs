@@ -4,7 +4,8 @@
 //! and the validation of services, such as [`services::parse`], need the agent's code.
 
 mod service_file;
-mod state_reader;
+pub(crate) mod state_reader;
+pub(crate) mod subscriber;
 pub(crate) mod template_reporter;
 
 pub use serfdom_client::remote::{CallError, health, keys, queries, values};

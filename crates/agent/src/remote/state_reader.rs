@@ -1,4 +1,4 @@
-//! How `serf render` reads services and shared values.
+//! Copies all services and shared values. `serf render` does that only for an agent without subscriptions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serfdom::StateError;
 use serfdom_client::remote::values::{self, Change};
-use serfdom_client::remote::wire::{UNKNOWN_CALL, name};
-use serfdom_client::remote::{CallError, call};
-use serfdom_client::{Client, Error};
+use serfdom_client::remote::{CallError, send};
+use serfdom_client::{Client, operations};
 use serfdom_discovery::locality::Locality;
+use serfdom_discovery::service::announcement::Announcement;
 use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -22,6 +22,11 @@ use crate::templates::{SharedState, Template, Texts};
 const UNREQUESTED: &str = "they were not requested";
 /// Time between two requests while the values of the agent are not confirmed.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+operations! {
+    pub(crate) ListAnnouncements(()) -> Result<BTreeMap<String, Announcement>, String> = SNAPSHOT_SERVICES;
+    pub(crate) GetLocality(()) -> Arc<Locality> = SNAPSHOT_LOCALITY;
+}
 
 /// Reads the services and the shared values of an agent, for [`Snapshot::with_state`](crate::templates::Snapshot).
 #[derive(derive_more::Debug)]
@@ -59,10 +64,10 @@ impl StateReader {
         };
 
         if template.may_use_services() {
-            state.announcements = or_unsupported(call(&self.client, name::SNAPSHOT_SERVICES, &()).await)?;
+            state.announcements = or_unsupported(send::<ListAnnouncements>(&self.client, &()).await)?;
         }
         if template.may_use_locality() {
-            state.locality = Arc::new(locality(&self.client).await?);
+            state.locality = locality(&self.client).await?;
         }
         if template.may_use_values() {
             let copy = self.values.get_or_try_init(|| ValueCopy::start(&self.client)).await;
@@ -114,14 +119,10 @@ impl ValueCopy {
 }
 
 /// Where the agent is. One that lacks the call has no site.
-async fn locality(client: &Client) -> Result<Locality, CallError> {
-    match call(client, name::SNAPSHOT_LOCALITY, &()).await {
-        Err(CallError::Unsupported) => Ok(Locality::default()),
-        Err(CallError::Client(Error::Agent(text)))
-            if text.as_bytes().starts_with(UNKNOWN_CALL.as_bytes()) =>
-        {
-            Ok(Locality::default())
-        }
+async fn locality(client: &Client) -> Result<Arc<Locality>, CallError> {
+    match send::<GetLocality>(client, &()).await {
+        Err(CallError::Unsupported) => Ok(Arc::default()),
+        Err(error) if error.is_unknown_call() => Ok(Arc::default()),
         result => result,
     }
 }

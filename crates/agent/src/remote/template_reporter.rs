@@ -3,9 +3,8 @@
 use std::path::absolute;
 use std::time::Duration;
 
-use serfdom_client::Client;
-use serfdom_client::remote::call;
-use serfdom_client::remote::wire::name;
+use serfdom_client::remote::send;
+use serfdom_client::{Client, operations};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -14,6 +13,10 @@ use crate::templates::failures::Report;
 
 /// Time between two reports of the same failure. A report expires, and an agent loses it at a restart.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
+
+operations! {
+    pub(crate) ReportTemplate(Report) -> bool = TEMPLATES_REPORT;
+}
 
 /// Reports the results of the updates of one file.
 #[derive(Debug)]
@@ -38,7 +41,7 @@ impl TemplateReporter {
     /// Sends that result once. Errors are ignored: older agents lack the call, and the file does not depend on it.
     pub async fn send(&self, client: &Client) {
         let report = self.latest.borrow().clone();
-        let _ = timeout(REPEAT_INTERVAL, call::<bool>(client, name::TEMPLATES_REPORT, &report)).await;
+        let _ = timeout(REPEAT_INTERVAL, send::<ReportTemplate>(client, &report)).await;
     }
 
     /// Sends each new result over the current connection, and repeats a failure. It never ends.

@@ -1,7 +1,5 @@
 //! Keeps the files of an agent's templates up to date.
 
-mod subscribers;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +12,9 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use self::subscribers::{RecordedCluster, Subscribers};
 use crate::core::Core;
 use crate::core::catalog::LiveCatalog;
+use crate::core::subscribers::{RecordedCluster, Subscribers};
 use crate::telemetry::Telemetry;
 use crate::templates::failures::{Failures, Renderer, Report};
 use crate::templates::{Outcome, Template, TemplateError, TemplateSettings, follow};
@@ -100,7 +98,8 @@ impl TemplateRunner {
             let mut subscribers = Subscribers::default();
             let mut followers = Vec::new();
             for group in &groups {
-                let (cluster, changes) = subscribers.add(&shared.catalog, &group.templates);
+                let (cluster, changes) =
+                    subscribers.add(&shared.catalog, group.templates.iter().any(Template::may_use_values));
                 followers.push(shared.follow(group, cluster, changes));
             }
             tokio::join!(shared.notify(checked, subscribers, replaced), join_all(followers));

@@ -11,7 +11,7 @@ mod limits;
 mod objects;
 mod paths;
 mod pending;
-mod query;
+pub(crate) mod query;
 mod snapshot;
 mod target;
 #[cfg(test)]
@@ -249,7 +249,7 @@ impl Template {
         let needs = self.needs.clone();
         let rendered = spawn_blocking(move || {
             for (selector, needed) in needs {
-                let found = snapshot.count(&selector);
+                let found = snapshot.count(&selector).map_err(TemplateError::Render)?;
                 if found < needed {
                     return Err(TemplateError::Needs(selector, found, needed));
                 }

@@ -1,12 +1,15 @@
-//! What a template asks of its cluster, and the rows of the answers.
+//! What a template asks of its cluster, and the rows of the answers. `serf render` exchanges these types with agents of
+//! other versions, so a released field never changes.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serfdom_discovery::instance::Instance;
+use serfdom_discovery::locality::Locality;
 use serfdom_discovery::names::may_be_derived;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::outages::Outage;
+use serfdom_discovery::selector::Selector;
 use serfdom_discovery::service::Service;
 
 use crate::model::view::Entry;
@@ -16,7 +19,7 @@ pub(crate) type Text = Option<Arc<str>>;
 
 /// What a function of a template needs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
-pub(super) enum Query {
+pub(crate) enum Query {
     Members,
     Instances {
         name: Option<String>,
@@ -34,25 +37,61 @@ pub(super) enum Query {
 
 /// One item of the answer to a query.
 #[derive(Deserialize, Serialize)]
-pub(super) enum Row {
+pub(crate) enum Row {
     Member(MemberRow),
     Instance(Box<InstanceRow>),
     Value(String, Text),
 }
 
 #[derive(PartialEq, Deserialize, Serialize)]
-pub(super) struct MemberRow {
+pub(crate) struct MemberRow {
     pub(super) entry: Entry,
     pub(super) outage: Option<Outage>,
 }
 
 #[derive(PartialEq, Deserialize, Serialize)]
-pub(super) struct InstanceRow {
+pub(crate) struct InstanceRow {
     pub(super) member: MemberRow,
     pub(super) service: Service,
     pub(super) status: String,
     pub(super) is_available: bool,
 }
+
+/// The body of the call `templates-begin`.
+#[derive(Clone, Copy, Deserialize, Serialize)]
+pub(crate) struct Needs {
+    pub(crate) may_use_values: bool,
+}
+
+/// What every rendering knows before its first question.
+#[derive(Deserialize, Serialize)]
+pub(crate) struct Head {
+    pub(crate) name: String,
+    pub(crate) local: Option<MemberRow>,
+    pub(crate) locality: Locality,
+    pub(crate) members: usize,
+    pub(crate) awaits_join: bool,
+    pub(crate) has_stale_values: bool,
+}
+
+/// The body of the call `templates-ask`.
+#[derive(Deserialize, Serialize)]
+pub(crate) enum Question {
+    /// For an item of `needs`.
+    Count(Selector),
+    /// One page of rows. [`Query::Values`] gets none, because only a list shows many values at one moment.
+    Rows { query: Query, skip: usize },
+}
+
+#[derive(Default, Deserialize, Serialize)]
+pub(crate) struct Answer {
+    /// The count, or the number of rows on all pages.
+    pub(crate) total: usize,
+    pub(crate) rows: Vec<Row>,
+}
+
+/// Asks an agent, and blocks until it has answered.
+pub(crate) type Asker = Arc<dyn Fn(Question) -> Result<Answer, String> + Send + Sync>;
 
 impl MemberRow {
     pub(super) fn of(node: &Node) -> Self {

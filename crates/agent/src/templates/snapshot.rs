@@ -14,11 +14,16 @@ use serfdom_discovery::selector::Selector;
 use serfdom_discovery::service::SERVICE_TAG;
 use serfdom_discovery::service::announcement::Announcement;
 
-use super::query::{InstanceRow, MemberRow, Query, Row, Text, is_named, is_usable};
+use super::query::{
+    Answer, Asker, Head, InstanceRow, MemberRow, Query, Question, Row, Text, is_named, is_usable,
+};
 use super::usage::{Rendering, Usage};
 use crate::model::confirmation::Unconfirmed;
 use crate::model::outages::Outages;
 use crate::model::view::{self, Entry};
+
+/// Most rows in one response. The node waits while the agent encodes them.
+const PAGE_ROWS: usize = 2048;
 
 /// Members, services and shared values at one time. [`Cluster::snapshot`](super::Cluster::snapshot) returns it.
 #[derive(Clone, derive_more::Debug)]
@@ -29,6 +34,8 @@ pub struct Snapshot {
     services_error: Option<String>,
     values: Values,
     rendering: Option<Arc<Rendering>>,
+    /// If present, it answers in place of the other fields.
+    agent: Option<Asker>,
 }
 
 #[derive(Clone)]
@@ -85,6 +92,7 @@ impl Snapshot {
             services_error: state.announcements.as_ref().err().cloned(),
             values: Values::Copy(state),
             rendering: None,
+            agent: None,
         }
     }
 
@@ -94,7 +102,59 @@ impl Snapshot {
             Some(wait) => Values::Unconfirmed(wait),
             None => Values::Node(serf),
         };
-        Self { catalog, services_error, values, rendering: None }
+        Self { catalog, services_error, values, rendering: None, agent: None }
+    }
+
+    /// A cluster that stays with the agent. The returned catalog has only the local member.
+    pub(crate) fn of_agent(head: Head, agent: Asker) -> (view::Catalog, Self) {
+        let (entry, outage) = head.local.map(|row| (row.entry, row.outage)).unzip();
+        let outages =
+            Outages { by_name: outage.flatten().map(|outage| (head.name.clone(), outage)).collect_tree() };
+        let members =
+            view::Catalog { local: head.name, entries: Vec::from_iter(entry), awaits_join: head.awaits_join };
+        let state = SharedState {
+            announcements: Ok(BTreeMap::new()),
+            values: Ok(Arc::default()),
+            is_possibly_stale: head.has_stale_values,
+            locality: Arc::new(head.locality),
+        };
+
+        let snapshot = Self { agent: Some(agent), ..Self::with_state(&members, &outages, Arc::new(state)) };
+        (members, snapshot)
+    }
+
+    /// The argument of [`Self::of_agent`].
+    pub(crate) fn head(&self) -> Head {
+        let members = self.catalog.nodes().len();
+        Head {
+            name: self.local_name().to_owned(),
+            local: self.local_member(),
+            locality: self.locality().clone(),
+            members,
+            // Without any member, not even this node is verified yet.
+            awaits_join: self.catalog.awaits_join() || members == 0,
+            has_stale_values: self.has_stale_values(),
+        }
+    }
+
+    /// The agent's side of an [`Asker`].
+    pub(crate) fn serve(&self, question: &Question) -> Result<Answer, String> {
+        let mut answer = Answer::default();
+        match question {
+            Question::Count(selector) => answer.total = self.count(selector)?,
+            Question::Rows { query: query @ Query::Values { .. }, .. } => {
+                self.record(query);
+                // Any read fails while the values are not served.
+                self.values.get("")?;
+            }
+            Question::Rows { query, skip } => self.answer(query, &mut |row| {
+                if answer.total >= *skip && answer.rows.len() < PAGE_ROWS {
+                    answer.rows.push(row);
+                }
+                answer.total += 1;
+            })?,
+        }
+        Ok(answer)
     }
 
     /// Makes the snapshot record what it is asked for.
@@ -130,7 +190,11 @@ impl Snapshot {
     }
 
     /// The number of available members for an item of `needs`. With `service=NAME`, each instance counts.
-    pub(super) fn count(&self, selector: &Selector) -> usize {
+    pub(super) fn count(&self, selector: &Selector) -> Result<usize, String> {
+        if let Some(ask) = &self.agent {
+            return Ok(ask(Question::Count(selector.clone()))?.total);
+        }
+
         let mut others = selector.clone();
         let name = others.0.remove(SERVICE_TAG).unwrap_or_default();
         self.record(&Query::Members);
@@ -147,7 +211,7 @@ impl Snapshot {
         let members: Vec<_> = self.catalog.available(selector).filter(has_no_instance).collect();
         let withdrawn = withdrawn(members.iter().map(|node| (&node.name, node.rank())));
 
-        instances.iter().filter(|instance| is_usable(instance)).count() + members.len() - withdrawn.len()
+        Ok(instances.iter().filter(|instance| is_usable(instance)).count() + members.len() - withdrawn.len())
     }
 
     /// A misspelt keyword would select no instance, and so empty the file.
@@ -166,6 +230,10 @@ impl Snapshot {
 
     /// Passes the rows of an answer to `send` one by one, so that a large cluster is never copied as a whole.
     pub(super) fn answer(&self, query: &Query, send: &mut dyn FnMut(Row)) -> Result<(), String> {
+        if let Some(ask) = &self.agent {
+            return read_pages(ask, query, send);
+        }
+
         self.record(query);
 
         match query {
@@ -225,6 +293,18 @@ impl Values {
                 let selected = all.iter().filter(|(key, _)| key.starts_with(prefix));
                 Ok(selected.map(|(key, text)| (key.clone(), text.clone())).collect_tree())
             }
+        }
+    }
+}
+
+fn read_pages(ask: &Asker, query: &Query, send: &mut dyn FnMut(Row)) -> Result<(), String> {
+    let mut skip = 0;
+    loop {
+        let Answer { total, rows } = ask(Question::Rows { query: query.clone(), skip })?;
+        skip += rows.len();
+        rows.into_iter().for_each(&mut *send);
+        if skip >= total {
+            return Ok(());
         }
     }
 }

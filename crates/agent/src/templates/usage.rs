@@ -59,6 +59,8 @@ impl Usage {
         let differs_at = |slot| self.differs_on([old, new].map(|catalog| catalog.at(slot).map(Arc::as_ref)));
 
         (old.awaits_join(), old.is_complete()) != (new.awaits_join(), new.is_complete())
+            // `serf render` may wait for a second member before it has asked for anything.
+            || (old.nodes().len() > 1) != (new.nodes().len() > 1)
             || old.locality() != new.locality()
             || old.local_node().map(MemberRow::of) != new.local_node().map(MemberRow::of)
             || new.changes_since(old).into_iter().any(differs_at)

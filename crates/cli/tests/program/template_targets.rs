@@ -1,6 +1,7 @@
 //! Templates and the files that they write. `tests/integration/files.py` has the cases that need root.
 
 mod failures;
+mod subscriptions;
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -334,6 +334,7 @@ fn commands_and_calls_admit_only_their_rights() {
     let query = |name: &str| Request::Query(QueryRequest { name: name.into(), ..QueryRequest::default() });
     let to_member = |body: Value| json!({"member": "a", "timeout": {"secs": 1, "nanos": 0}, "body": body});
     let watch = |query: &str| call(name::QUERIES_WATCH, to_member(json!({"name": query, "payload": ""})));
+    let ask = |query: Value| call(name::TEMPLATES_ASK, json!({"Rows": {"query": query, "skip": 0}}));
     let open = |prefix: &str| call(name::VALUES_OPEN, json!({"prefix": prefix, "is_watch": true}));
     let revert =
         |prefix: &str| call(name::VALUES_REVERT_PREFIX, json!({"prefix": prefix, "is_dry_run": true}));
@@ -379,7 +380,15 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::SERVICES_LIST, selection.clone()), ALL),
         (call(name::SERVICES_INSTANCES, selection.clone()), ALL),
         (call(name::SERVICES_FIND, selection.clone()), ALL),
-        (call(name::SERVICES_GROUPS, selection), ALL),
+        (call(name::SERVICES_GROUPS, selection.clone()), ALL),
+        (call(name::SERVICES_OPEN, selection), ALL),
+        (call(name::TEMPLATES_BEGIN, json!({"may_use_values": true})), ALL),
+        (call(name::TEMPLATES_WAIT, json!(null)), ALL),
+        (ask(json!("Members")), ALL),
+        (ask(json!({"Value": {"key": "app/x"}})), READ),
+        (ask(json!({"Values": {"prefix": "app/"}})), READ),
+        (ask(json!({"Value": {"key": "db/x"}})), NONE),
+        (ask(json!({"Values": {"prefix": "app"}})), NONE),
         (call(name::SERVICES_ANNOUNCED, json!(null)), ALL),
         (call(name::SNAPSHOT_SERVICES, json!(null)), ALL),
         (call(name::SNAPSHOT_LOCALITY, json!(null)), ALL),

@@ -4,6 +4,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serfdom::text::printable;
 
+use super::wire::UNKNOWN_CALL;
 use crate::Client;
 
 /// Why a call has failed.
@@ -19,6 +20,65 @@ pub enum CallError {
     /// The response has an unexpected form.
     #[error("the response of the agent is malformed: {0}")]
     Malformed(String),
+}
+
+impl CallError {
+    /// Whether the agent is an earlier version of Serfdom, and has not executed the call.
+    #[doc(hidden)]
+    pub fn is_unknown_call(&self) -> bool {
+        matches!(self, Self::Client(crate::Error::Agent(text)) if text.as_bytes().starts_with(UNKNOWN_CALL.as_bytes()))
+    }
+}
+
+/// Something that an agent does for a client. The agent adds the right that it needs.
+pub trait Operation: 'static {
+    /// What the client passes.
+    type Request: Send;
+    /// What it receives.
+    type Response: Send;
+}
+
+/// An operation that travels over RPC.
+pub trait Call: Operation {
+    /// One of [`name`](super::wire::name).
+    const NAME: &'static str;
+}
+
+/// Declares operations as `pub Type(Request) -> Response = NAME;`. One without a name does not travel over RPC.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! operations {
+    ($($(#[$doc:meta])* $visibility:vis $type:ident($request:ty) -> $response:ty $(= $name:ident)?;)*) => {$(
+        $(#[$doc])*
+        #[doc(hidden)]
+        #[derive(Debug)]
+        #[non_exhaustive]
+        $visibility struct $type;
+
+        impl $crate::remote::Operation for $type {
+            type Request = $request;
+            type Response = $response;
+        }
+
+        $(impl $crate::remote::Call for $type {
+            const NAME: &'static str = $crate::remote::wire::name::$name;
+        })?
+    )*};
+}
+
+/// Like [`call`], with the name and the types that the agent uses.
+///
+/// # Errors
+///
+/// Each variant of [`CallError`].
+pub fn send<'a, C>(
+    client: &'a Client,
+    request: &'a C::Request,
+) -> impl Future<Output = Result<C::Response, CallError>>
+where
+    C: Call<Request: Serialize, Response: DeserializeOwned>,
+{
+    call(client, C::NAME, request)
 }
 
 /// Sends a call, and waits for its result.

@@ -2,14 +2,20 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::call::{CallError, call};
+use super::call::{CallError, send};
 use super::members::{address, failing_checks};
 pub use super::verdict::HealthStatus;
 #[doc(hidden)]
 pub use super::verdict::Verdict;
-use super::wire::name;
 use crate::Client;
 use crate::message::Member;
+use crate::operations;
+
+operations! {
+    pub MemberHealth(Option<String>) -> Vec<HealthItem> = HEALTH_MEMBER;
+    pub Problems(()) -> Vec<HealthItem> = HEALTH_PROBLEMS;
+    pub CompleteProblems(()) -> Vec<HealthItem> = HEALTH_COMPLETE_PROBLEMS;
+}
 
 /// A check, a drain, or a service that has neither.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -82,7 +88,7 @@ impl HealthItem {
 /// The member is unknown, or has failed or left, or its state has not arrived yet. Or the agent does not have the call,
 /// or the connection has failed.
 pub async fn of_member(client: &Client, name: Option<&str>) -> Result<Vec<HealthItem>, CallError> {
-    call(client, name::HEALTH_MEMBER, &name).await
+    send::<MemberHealth>(client, &name.map(str::to_owned)).await
 }
 
 /// Lists the failing checks and the drains of the live members that the agent has so far, sorted by member.
@@ -91,7 +97,7 @@ pub async fn of_member(client: &Client, name: Option<&str>) -> Result<Vec<Health
 ///
 /// The agent does not have the call, or the connection has failed.
 pub async fn problems(client: &Client) -> Result<Vec<HealthItem>, CallError> {
-    call(client, name::HEALTH_PROBLEMS, &()).await
+    send::<Problems>(client, &()).await
 }
 
 /// Like [`problems`], but an empty list means that the cluster has none.
@@ -100,5 +106,5 @@ pub async fn problems(client: &Client) -> Result<Vec<HealthItem>, CallError> {
 ///
 /// Those of [`problems`]. Or the agent does not have the members and services of its cluster yet.
 pub async fn complete_problems(client: &Client) -> Result<Vec<HealthItem>, CallError> {
-    call(client, name::HEALTH_COMPLETE_PROBLEMS, &()).await
+    send::<CompleteProblems>(client, &()).await
 }

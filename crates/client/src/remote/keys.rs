@@ -17,9 +17,14 @@
 mod document;
 
 pub use self::document::{Options, Progress, Recipient, Step};
-use super::call::{CallError, call};
-use super::wire::{WaitRequest, name};
-use crate::Client;
+use super::call::{CallError, send};
+use super::wire::WaitRequest;
+use crate::{Client, operations};
+
+operations! {
+    pub RotateKey(Options) -> Progress = KEYS_ROTATE;
+    pub WaitForRotation(WaitRequest) -> Progress = KEYS_WAIT;
+}
 
 /// Starts a rotation, and returns at once. If one with the same options is running, returns that one.
 ///
@@ -27,7 +32,7 @@ use crate::Client;
 ///
 /// The agent runs a rotation with other options, or the connection has failed.
 pub async fn rotate(client: &Client, options: &Options) -> Result<Progress, CallError> {
-    call(client, name::KEYS_ROTATE, options).await
+    send::<RotateKey>(client, options).await
 }
 
 /// Waits until the rotation has begun a further step, or has ended.
@@ -36,5 +41,5 @@ pub async fn rotate(client: &Client, options: &Options) -> Result<Progress, Call
 ///
 /// The agent has begun a later rotation, or the connection has failed.
 pub async fn wait(client: &Client, last: &Progress) -> Result<Progress, CallError> {
-    call(client, name::KEYS_WAIT, &WaitRequest { id: last.id, steps: last.steps.len() }).await
+    send::<WaitForRotation>(client, &WaitRequest { id: last.id, steps: last.steps.len() }).await
 }

@@ -8,9 +8,17 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::call::{CallError, call};
-use super::wire::{MaintenanceCall, MemberDrain, MemberWeight, RestartRequest, UNKNOWN_CALL, name};
-use crate::{Client, Error};
+use super::call::{Call, CallError, send};
+use super::wire::{MaintenanceCall, MemberDrain, MemberWeight, RestartRequest};
+use crate::{Client, operations};
+
+operations! {
+    pub MemberStatus(MaintenanceCall<()>) -> Result<AgentStatus, MaintenanceError> = MAINTENANCE_STATUS;
+    pub RestartMember(MaintenanceCall<RestartRequest>) -> Result<(), MaintenanceError> = MAINTENANCE_RESTART;
+    pub DrainMember(MaintenanceCall<MemberDrain>) -> Result<Option<String>, MaintenanceError> = MAINTENANCE_DRAIN;
+    pub SetWeight(MaintenanceCall<MemberWeight>) -> Result<AppliedWeight, MaintenanceError> = MAINTENANCE_WEIGHT;
+    pub MemberVersions(()) -> BTreeMap<String, String> = MAINTENANCE_VERSIONS;
+}
 
 /// Maximum length of the reason of a drain, in bytes. The name of the sender needs room beside it.
 pub const REASON_MAX: usize = 200;
@@ -93,7 +101,7 @@ pub struct AppliedWeight {
 ///
 /// The client's agent does not have the call, or the connection has failed.
 pub async fn status(client: &Client, member: Option<&str>) -> MaintenanceResult<AgentStatus> {
-    call_member(client, name::MAINTENANCE_STATUS, member, ()).await
+    call_member::<MemberStatus, _>(client, member, ()).await
 }
 
 /// Makes an agent replace itself with the program on its disk. Returns when the agent has checked that program and its
@@ -105,7 +113,7 @@ pub async fn status(client: &Client, member: Option<&str>) -> MaintenanceResult<
 ///
 /// Those of [`status`]. The restart of the client's own agent can close the connection before the response.
 pub async fn restart(client: &Client, member: Option<&str>, run_id: u64) -> MaintenanceResult<()> {
-    call_member(client, name::MAINTENANCE_RESTART, member, RestartRequest { run_id }).await
+    call_member::<RestartMember, _>(client, member, RestartRequest { run_id }).await
 }
 
 /// Drains a member, or its service with this ID. `reason` has at most [`REASON_MAX`] bytes. An empty one keeps the
@@ -121,7 +129,7 @@ pub async fn drain(
     reason: &str,
 ) -> MaintenanceResult<Option<String>> {
     let body = MemberDrain { service: service.map(str::to_owned), drained: true, reason: reason.to_owned() };
-    call_member(client, name::MAINTENANCE_DRAIN, member, body).await
+    call_member::<DrainMember, _>(client, member, body).await
 }
 
 /// Ends the drain of a member, or of its service with this ID. Returns a warning if a restart undoes that.
@@ -135,7 +143,7 @@ pub async fn undrain(
     service: Option<&str>,
 ) -> MaintenanceResult<Option<String>> {
     let body = MemberDrain { service: service.map(str::to_owned), drained: false, reason: String::new() };
-    call_member(client, name::MAINTENANCE_DRAIN, member, body).await
+    call_member::<DrainMember, _>(client, member, body).await
 }
 
 /// Overrides the weight of a member's service with this ID. `None` restores the weight of its definition. With the
@@ -151,7 +159,7 @@ pub async fn set_weight(
     weight: Option<u16>,
 ) -> MaintenanceResult<AppliedWeight> {
     let body = MemberWeight { service: service.to_owned(), weight };
-    call_member(client, name::MAINTENANCE_WEIGHT, member, body).await
+    call_member::<SetWeight, _>(client, member, body).await
 }
 
 /// The versions of Serfdom that the members announce, by name. HashiCorp's agents and embedded nodes are left out.
@@ -160,27 +168,21 @@ pub async fn set_weight(
 ///
 /// Those of [`status`].
 pub async fn versions(client: &Client) -> Result<BTreeMap<String, String>, CallError> {
-    call(client, name::MAINTENANCE_VERSIONS, &()).await.map_err(unsupported_if_unknown)
+    send::<MemberVersions>(client, &()).await.map_err(unsupported_if_unknown)
 }
 
-async fn call_member<T: DeserializeOwned>(
-    client: &Client,
-    name: &str,
-    member: Option<&str>,
-    body: impl Serialize,
-) -> MaintenanceResult<T> {
+async fn call_member<C, T>(client: &Client, member: Option<&str>, body: T) -> Result<C::Response, CallError>
+where
+    C: Call<Request = MaintenanceCall<T>, Response: DeserializeOwned>,
+    T: Serialize,
+{
     let request = MaintenanceCall { member: member.map(str::to_owned), body };
-    call(client, name, &request).await.map_err(unsupported_if_unknown)
+    send::<C>(client, &request).await.map_err(unsupported_if_unknown)
 }
 
 /// An agent that has only other calls rejects these with a text.
 fn unsupported_if_unknown(error: CallError) -> CallError {
-    match error {
-        CallError::Client(Error::Agent(text)) if text.as_bytes().starts_with(UNKNOWN_CALL.as_bytes()) => {
-            CallError::Unsupported
-        }
-        other => other,
-    }
+    if error.is_unknown_call() { CallError::Unsupported } else { error }
 }
 
 #[cfg(test)]

@@ -48,4 +48,4 @@ pub mod wire;
 
 pub use self::call::CallError;
 #[doc(hidden)]
-pub use self::call::call;
+pub use self::call::{Call, Operation, call, send};

@@ -13,10 +13,18 @@ use serde::{Deserialize, Serialize};
 
 pub use self::availability::{Availability, Problem};
 pub use self::handler_result::{HandlerResult, HandlerStatus, OUTPUT_MAX, Progress};
-use super::call::{CallError, call};
-use super::wire::{MemberCall, PROGRESS_WAIT, WatchRequest, name};
+use super::call::{CallError, send};
+use super::wire::{JobChoice, JobRequest, MemberCall, PROGRESS_WAIT, WatchRequest};
 use crate::message::QueryRequest;
-use crate::{Client, Text};
+use crate::{Client, Text, operations};
+
+operations! {
+    pub ChooseForJob(JobRequest) -> JobChoice = JOBS_CHOOSE;
+    pub WatchQuery(MemberCall<WatchRequest>) -> Result<Watch, MemberError> = QUERIES_WATCH;
+    pub QueryProgress(MemberCall<u64>) -> Result<Progress, MemberError> = QUERIES_PROGRESS;
+    pub TestMember(MemberCall<()>) -> Result<Availability, MemberError> = QUERIES_TEST;
+    pub ListAvailability(Vec<String>) -> BTreeMap<String, Availability> = QUERIES_AVAILABILITY;
+}
 
 /// Maximum number of these calls that one connection has in progress. The agent reads no further request meanwhile.
 /// It limits the results that the agent holds for a slow client.
@@ -71,7 +79,7 @@ impl Watch {
 pub async fn watch(client: &Client, member: &str, query: &QueryRequest) -> MemberResult<Watch> {
     let payload = Text::from(query.payload.as_deref().unwrap_or_default()).to_string();
     let body = WatchRequest { name: query.name.to_string(), payload };
-    call(client, name::QUERIES_WATCH, &MemberCall { member: member.into(), timeout: TRANSIT, body }).await
+    send::<WatchQuery>(client, &MemberCall { member: member.into(), timeout: TRANSIT, body }).await
 }
 
 /// Returns the progress of a watch when the handlers have ended, or after a second.
@@ -81,7 +89,7 @@ pub async fn watch(client: &Client, member: &str, query: &QueryRequest) -> Membe
 /// Those of [`watch`].
 pub async fn progress(client: &Client, member: &str, watch: &Watch) -> MemberResult<Progress> {
     let request = MemberCall { member: member.into(), timeout: PROGRESS_WAIT + TRANSIT, body: watch.id };
-    call(client, name::QUERIES_PROGRESS, &request).await
+    send::<QueryProgress>(client, &request).await
 }
 
 /// Makes a member attempt its checks once more, and returns its availability with their results.
@@ -91,7 +99,7 @@ pub async fn progress(client: &Client, member: &str, watch: &Watch) -> MemberRes
 /// Those of [`watch`].
 pub async fn test(client: &Client, member: &str, timeout: Duration) -> MemberResult<Availability> {
     let request = MemberCall { member: member.into(), timeout: timeout.max(TRANSIT), body: () };
-    call(client, name::QUERIES_TEST, &request).await
+    send::<TestMember>(client, &request).await
 }
 
 /// The availability of these members as the client's agent lists it, by name. Unknown members are left out.
@@ -105,7 +113,7 @@ pub async fn availability(
 ) -> Result<BTreeMap<String, Availability>, CallError> {
     let mut all = BTreeMap::new();
     for part in Vec::from_iter(members).chunks(NAMES_MAX) {
-        all.append(&mut call(client, name::QUERIES_AVAILABILITY, &part).await?);
+        all.append(&mut send::<ListAvailability>(client, &part.iter().copied().cloned().collect()).await?);
     }
     Ok(all)
 }

@@ -8,16 +8,28 @@ mod local;
 mod settings;
 
 use serde::{Deserialize, Serialize};
+
+use super::call::send;
+use crate::operations;
 #[doc(inline)]
 pub use serfdom::duration::GoDuration;
 
 pub use self::check_settings::CheckSettings;
 pub use self::document::{ChangeDocument, CheckDocument, GroupDocument, InstanceDocument, ServiceDocument};
 pub use self::local::{Applied, deregister, register, report, set_drained};
+#[doc(hidden)]
+pub use self::local::{Deregister, DrainService, Register, ReportService};
 pub use self::settings::{ServiceSettings, WEIGHT_DEFAULT};
-use super::call::{CallError, call};
-use super::wire::{UNKNOWN_CALL, name};
-use crate::{Client, Error};
+use super::call::CallError;
+use crate::Client;
+
+operations! {
+    pub ListServices(Selection) -> Vec<ServiceDocument> = SERVICES_LIST;
+    pub ListInstances(Selection) -> Vec<InstanceDocument> = SERVICES_INSTANCES;
+    pub FindInstances(Selection) -> Vec<InstanceDocument> = SERVICES_FIND;
+    pub ListGroups(Selection) -> Vec<GroupDocument> = SERVICES_GROUPS;
+    pub AnnouncedInstances(()) -> Vec<InstanceDocument> = SERVICES_ANNOUNCED;
+}
 
 /// Selects services. Names and tags match in any case. The default selects all services.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -46,7 +58,7 @@ impl Selection {
 ///
 /// The agent has no services, or has not received those of its cluster yet. Or the connection has failed.
 pub async fn list(client: &Client, selection: &Selection) -> Result<Vec<ServiceDocument>, CallError> {
-    call(client, name::SERVICES_LIST, selection).await
+    send::<ListServices>(client, selection).await
 }
 
 /// Lists the selected instances with any status, sorted by member.
@@ -55,7 +67,7 @@ pub async fn list(client: &Client, selection: &Selection) -> Result<Vec<ServiceD
 ///
 /// Those of [`list`].
 pub async fn instances(client: &Client, selection: &Selection) -> Result<Vec<InstanceDocument>, CallError> {
-    call(client, name::SERVICES_INSTANCES, selection).await
+    send::<ListInstances>(client, selection).await
 }
 
 /// Like [`instances`], but the name of the selection must exist.
@@ -64,7 +76,7 @@ pub async fn instances(client: &Client, selection: &Selection) -> Result<Vec<Ins
 ///
 /// Those of [`list`]. Or no member has a service with this name; the error then suggests a similar one.
 pub async fn find(client: &Client, selection: &Selection) -> Result<Vec<InstanceDocument>, CallError> {
-    call(client, name::SERVICES_FIND, selection).await
+    send::<FindInstances>(client, selection).await
 }
 
 /// Lists the groups from which the agent chooses the local instances of one service, the smallest first. The list is
@@ -74,12 +86,8 @@ pub async fn find(client: &Client, selection: &Selection) -> Result<Vec<Instance
 ///
 /// Those of [`list`].
 pub async fn groups(client: &Client, selection: &Selection) -> Result<Vec<GroupDocument>, CallError> {
-    match call(client, name::SERVICES_GROUPS, selection).await {
-        Err(CallError::Client(Error::Agent(text)))
-            if text.as_bytes().starts_with(UNKNOWN_CALL.as_bytes()) =>
-        {
-            Ok(Vec::new())
-        }
+    match send::<ListGroups>(client, selection).await {
+        Err(error) if error.is_unknown_call() => Ok(Vec::new()),
         result => result,
     }
 }
@@ -91,5 +99,5 @@ pub async fn groups(client: &Client, selection: &Selection) -> Result<Vec<GroupD
 ///
 /// Those of [`list`].
 pub async fn announced_instances(client: &Client) -> Result<Vec<InstanceDocument>, CallError> {
-    call(client, name::SERVICES_ANNOUNCED, &()).await
+    send::<AnnouncedInstances>(client, &()).await
 }

@@ -4,6 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::operations;
+
+operations! {
+    pub TrustStatus(()) -> Option<Overview> = TRUST_STATUS;
+    pub ClusterAccess(()) -> Access = TRUST_ACCESS;
+    pub MembersWithUnsignedValues(()) -> Vec<Member> = TRUST_UNSIGNED;
+    pub AddRecord(String) -> Added = TRUST_ADD;
+    pub Administer(Request) -> serde_json::Value = TRUST_ADMIN;
+}
+
 /// The result of [`TRUST_STATUS`](super::wire::name::TRUST_STATUS). IDs have 16 hexadecimal digits.
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]
 #[serde(default)]

@@ -26,18 +26,34 @@ mod status;
 use serde::{Deserialize, Serialize};
 
 pub use self::document::{Change, Value, Version, check_key};
+use super::call::send;
+use crate::operations;
 // The agent and the commands share the hidden items.
 #[doc(hidden)]
 pub use self::document::{NumberedVersion, ValueDocument, ValueHistory};
 use self::fallback::call_or;
+#[doc(hidden)]
+pub use self::history::{ListVersions, RevertValues};
 pub use self::history::{Reverted, history, preview_revert, revert_prefix};
 pub use self::reader::{Watch, list, list_versions, watch};
 #[doc(hidden)]
+#[doc(hidden)]
+pub use self::status::ValueStatus;
 pub use self::status::describe_wait;
 pub use self::status::{Status, accept, discard, forget_deletions, merge, status};
 use super::call::{CallError, call};
 use super::wire::{CopiesRequest, KeyRequest, PrefixRequest, WriteRequest, name};
 use crate::{Client, REQUEST_BYTES_MAX};
+
+operations! {
+    pub GetValue(KeyRequest) -> Option<Value> = VALUES_GET;
+    pub GetVersion(KeyRequest) -> Option<Version> = VALUES_GET_VERSION;
+    pub WriteValues(WriteRequest<Change>) -> Written = VALUES_WRITE;
+    pub RestoreValues(WriteRequest<Change>) -> Written = VALUES_RESTORE;
+    pub DeleteValues(PrefixRequest) -> usize = VALUES_DELETE_PREFIX;
+    pub CheckCopies(CopiesRequest) -> () = VALUES_CHECK_COPIES;
+    pub FlushValues(CopiesRequest) -> () = VALUES_FLUSH;
+}
 
 /// Maximum size of the values of one request, in bytes of JSON. The rest of the request has the remainder.
 const BATCH_BYTES_MAX: usize = REQUEST_BYTES_MAX - 1024;
@@ -70,7 +86,7 @@ pub struct Rejected {
 ///
 /// The key is invalid, the agent has not caught up with its cluster, or the connection has failed.
 pub async fn get(client: &Client, key: &str) -> Result<Option<Value>, CallError> {
-    call(client, name::VALUES_GET, &KeyRequest { key: key.to_owned() }).await
+    send::<GetValue>(client, &KeyRequest { key: key.to_owned() }).await
 }
 
 /// Like [`get`], with the writer and the time of the value. The result is no deletion.
@@ -142,7 +158,7 @@ fn first_batch(documents: impl Iterator<Item = ValueDocument>) -> WriteRequest<V
 ///
 /// It has too few, the agent does not have the call, or the connection has failed.
 pub async fn check_copies(client: &Client, copies: usize) -> Result<(), CallError> {
-    call(client, name::VALUES_CHECK_COPIES, &CopiesRequest { copies }).await
+    send::<CheckCopies>(client, &CopiesRequest { copies }).await
 }
 
 /// Waits at most a minute until `copies` members, the agent included, have stored all that the agent has now.
@@ -151,7 +167,7 @@ pub async fn check_copies(client: &Client, copies: usize) -> Result<(), CallErro
 ///
 /// Too few members are alive or have confirmed in time, the agent does not have the call, or the connection has failed.
 pub async fn flush(client: &Client, copies: usize) -> Result<(), CallError> {
-    call(client, name::VALUES_FLUSH, &CopiesRequest { copies }).await
+    send::<FlushValues>(client, &CopiesRequest { copies }).await
 }
 
 /// Deletes the keys that begin with `prefix`, and returns their number. The empty prefix deletes all keys.
@@ -160,5 +176,5 @@ pub async fn flush(client: &Client, copies: usize) -> Result<(), CallError> {
 ///
 /// The agent has not caught up with its cluster, the disk has refused the write, or the connection has failed.
 pub async fn delete_prefix(client: &Client, prefix: &str) -> Result<usize, CallError> {
-    call(client, name::VALUES_DELETE_PREFIX, &PrefixRequest { prefix: prefix.to_owned() }).await
+    send::<DeleteValues>(client, &PrefixRequest { prefix: prefix.to_owned() }).await
 }

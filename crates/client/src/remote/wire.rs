@@ -34,6 +34,8 @@ pub mod name {
     pub const SERVICES_FIND: &str = "services-find";
     pub const SERVICES_GROUPS: &str = "services-groups";
     pub const SERVICES_ANNOUNCED: &str = "services-announced";
+    /// Opens a watch, whose pages [`VALUES_NEXT`] returns.
+    pub const SERVICES_OPEN: &str = "services-open";
     pub const SERVICES_REGISTER: &str = "services-register";
     pub const SERVICES_DEREGISTER: &str = "services-deregister";
     pub const SERVICES_REPORT: &str = "services-report";
@@ -42,6 +44,9 @@ pub mod name {
     pub const SNAPSHOT_SERVICES: &str = "snapshot-services";
     pub const SNAPSHOT_LOCALITY: &str = "snapshot-locality";
 
+    pub const TEMPLATES_BEGIN: &str = "templates-begin";
+    pub const TEMPLATES_ASK: &str = "templates-ask";
+    pub const TEMPLATES_WAIT: &str = "templates-wait";
     pub const TEMPLATES_REPORT: &str = "templates-report";
 
     pub const TRUST_STATUS: &str = "trust-status";

@@ -4,23 +4,24 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Path;
-use axum::http::StatusCode;
 use axum::routing::get;
 use base64ct::{Base64, Encoding};
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serfdom::proto::serf::state::KEY_MAX;
-use serfdom::{Error, Failure, Serf, SharedValue, StateError};
-use serfdom_client::remote::values::{Change, Value, check_key};
+use serfdom::{Error, Serf, SharedValue, StateError};
+use serfdom_client::remote::values::{Change, DeleteValues, Value, check_key};
+use serfdom_client::remote::wire::PrefixRequest;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::answer::{Answer, Indexed};
 use super::blocking::Source;
-use super::error::{ApiError, ApiResult, bad_request, forbidden};
+use super::error::{ApiError, ApiResult, bad_request, failed, forbidden, value_error};
 use super::refusals::check_unconditional;
 use super::request::{Context, parse_flag};
 use super::revision::{Basis, Hashes};
+use crate::api::operations::values::WriteValue;
 use crate::core::Core;
 use crate::core::values::error::ValueError;
 use crate::core::values::versions::{ChangedKeys, Version};
@@ -117,9 +118,7 @@ async fn write(cx: Context, key: Option<Path<String>>, body: Bytes) -> ApiResult
         })?;
     }
 
-    let change = Change::Put(value);
-    cx.access().require_keys(&[change.key()]).map_err(forbidden)?;
-    cx.core().values().write(&change, 1, cx.access().token_name().as_deref()).await.map_err(value_error)?;
+    cx.access().run::<WriteValue>((Change::Put(value), 1)).await.map_err(failed)?;
     Ok(cx.json(&true))
 }
 
@@ -129,16 +128,10 @@ async fn delete(cx: Context, key: Option<Path<String>>) -> ApiResult {
 
     // Consul deletes the whole prefix even for `recurse=false`. Clients of this agent rely on keeping those keys.
     if cx.value("recurse").is_some_and(|value| parse_flag(value) != Some(false)) {
-        cx.access().require_write("delete-prefix", Need::Prefix(Right::Value, &key)).map_err(forbidden)?;
-        cx.core().delete_values(&key, cx.access().token_name().as_deref()).await.map_err(value_error)?;
+        cx.access().run::<DeleteValues>(PrefixRequest { prefix: key }).await.map_err(failed)?;
     } else {
         check_key(&key).map_err(state_error)?;
-        cx.access().require_keys(&[key.as_str()]).map_err(forbidden)?;
-        cx.core()
-            .values()
-            .write(&Change::Delete(key), 1, cx.access().token_name().as_deref())
-            .await
-            .map_err(value_error)?;
+        cx.access().run::<WriteValue>((Change::Delete(key), 1)).await.map_err(failed)?;
     }
     Ok(cx.json(&true))
 }
@@ -270,25 +263,6 @@ fn cut_keys<'a>(values: &'a [SharedValue], prefix: &str, separator: &str) -> Vec
     let mut keys: Vec<_> = values.iter().map(|value| cut(&value.key)).collect();
     keys.dedup();
     keys
-}
-
-/// Clients retry after 500 and 503, so only errors that can pass get those.
-fn value_error(error: ValueError) -> ApiError {
-    let status = match error {
-        ValueError::State(StateError::KeyLength(_)) => StatusCode::BAD_REQUEST,
-        ValueError::State(
-            StateError::ValueTooLong(_)
-            | StateError::TooManyBytes(_)
-            | StateError::TooManyKeys
-            | StateError::TooManyDeletions,
-        ) => StatusCode::PAYLOAD_TOO_LARGE,
-        ValueError::Node(Error::Failed(Failure::Trust(ref cause))) if cause.is_early() => {
-            StatusCode::SERVICE_UNAVAILABLE
-        }
-        ValueError::Node(Error::Failed(Failure::Trust(_))) => StatusCode::FORBIDDEN,
-        _ => StatusCode::INTERNAL_SERVER_ERROR,
-    };
-    (status, error.to_string())
 }
 
 fn state_error(error: StateError) -> ApiError {

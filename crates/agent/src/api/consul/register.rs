@@ -8,22 +8,23 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Deserializer, Value};
 use serfdom::Tags;
+use serfdom_client::remote::services::Deregister;
+use serfdom_client::remote::wire::Drain;
 use serfdom_discovery::check::Outcome;
-use serfdom_discovery::check::service::Origin;
-use serfdom_discovery::definition::{Definition, InvalidDefinition, Json, NODE_ID, Source};
 use serfdom_discovery::health::DRAINED_TAG;
 use serfdom_discovery::local::error::{InvalidChange, RegistryError};
-use serfdom_discovery::local::services::Services;
 use serfdom_discovery::service::CheckStatus;
 
-use super::error::{ApiError, ApiResult, bad_request, forbidden, not_found, server_error};
+use super::error::{ApiError, ApiResult, bad_request, failed, forbidden, server_error};
 use super::objects::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 use super::refusals::not_implemented;
 use super::request::Context;
+use crate::api::operations::error::Failure;
+use crate::api::operations::local::{
+    AddCheck, DrainWithReason, RegisterConsulService, RemoveCheck, ReportCheck,
+};
 use crate::config::consul::json::{self, Rejection};
-use crate::config::service::Written;
 use crate::core::reload::ReloadFailure;
-use crate::history::ServiceAction;
 use crate::model::tokens::Need;
 use crate::support::text::printable;
 
@@ -51,34 +52,18 @@ async fn register_service(cx: Context, body: Bytes) -> ApiResult<()> {
     let replaces = cx.flag("replace-existing-checks").unwrap_or_default();
     let mut remarks = Vec::new();
     let service = json::service(parse(&body)?, &mut remarks).map_err(rejection)?;
-    for check in &service.checks {
-        cx.access().require_check_id(&service.id, &check.id).map_err(forbidden)?;
-    }
-    cx.access().require_registration(&service.id, &service.name).map_err(forbidden)?;
-    cx.api.remarks.log(&service.id, &remarks);
 
-    let with_earlier_checks = move |services: &Services| {
-        let mut service = service.clone();
-        if !replaces
-            && let Ok(Definition { source: Source::Consul(earlier), .. }) = services.registered(&service.id)
-        {
-            service.keep_checks_of(&earlier.decode().map_err(InvalidDefinition::from)?);
-        }
-        Ok(Written::Consul(service).define(Origin::Client)?)
-    };
-    cx.access().local().define(with_earlier_checks).await.map(drop).map_err(registry_error)
+    let id = service.id.clone();
+    cx.access().run::<RegisterConsulService>((service, replaces)).await.map_err(failed)?;
+    cx.api.remarks.log(&id, &remarks);
+    Ok(())
 }
 
 /// An unknown service is no error, so a client can repeat the request.
 async fn deregister_service(cx: Context, Path(id): Path<String>) -> ApiResult<()> {
-    let removed = match cx.access().require_service_change(ServiceAction::Deregister, &id) {
-        Ok(()) => cx.access().local().deregister(&id).await,
-        Err(error) => Err(error),
-    };
-
-    match removed {
-        Ok(_) | Err(RegistryError::Unknown(_)) => Ok(()),
-        Err(error) => Err(registry_error(error)),
+    match cx.access().run::<Deregister>(id).await {
+        Ok(_) | Err(Failure::Registry(RegistryError::Unknown(_))) => Ok(()),
+        Err(error) => Err(failed(error)),
     }
 }
 
@@ -91,18 +76,11 @@ async fn missing_id() -> ApiError {
 async fn register_check(cx: Context, body: Bytes) -> ApiResult<()> {
     let mut remarks = Vec::new();
     let (service, check) = json::check_of_service(parse(&body)?, &mut remarks).map_err(rejection)?;
-    if let Some(service) = &service {
-        cx.access().require_check_id(service, &check.id).map_err(forbidden)?;
-        cx.access().require_service_change(ServiceAction::Register, service).map_err(registry_error)?;
-    } else {
-        cx.access().require(Need::RpcAuth).map_err(forbidden)?;
-    }
-    cx.api.remarks.log(&check.id, &remarks);
 
-    let with_check = move |services: &Services| {
-        services.with_check(service.as_deref().unwrap_or(NODE_ID), &check.id, &Json::of(&check))
-    };
-    cx.access().local().define(with_check).await.map(drop).map_err(registry_error)
+    let id = check.id.clone();
+    cx.access().run::<AddCheck>((service, check)).await.map_err(failed)?;
+    cx.api.remarks.log(&id, &remarks);
+    Ok(())
 }
 
 /// An unknown check is no error: clients remove the checks of a service after the service.
@@ -113,48 +91,42 @@ async fn deregister_check(cx: Context, Path(id): Path<String>) -> ApiResult<()> 
 
     let removed = match id.strip_prefix(SERVICE_MAINTENANCE) {
         Some(service) => set_drain(&cx, service, false).await,
-        None => remove_check(&cx, id).await,
+        None => cx.access().run::<RemoveCheck>(id).await,
     };
     match removed {
-        Ok(()) | Err(RegistryError::Unknown(_) | RegistryError::UnknownCheck(_)) => Ok(()),
-        Err(error) => Err(registry_error(error)),
+        Ok(()) | Err(Failure::Registry(RegistryError::Unknown(_) | RegistryError::UnknownCheck(_))) => Ok(()),
+        Err(error) => Err(failed(error)),
     }
-}
-
-async fn remove_check(cx: &Context, id: String) -> Result<(), RegistryError> {
-    cx.access().require_check_removal(&id)?;
-    cx.access().local().define(move |services| services.without_check(&id)).await.map(drop)
 }
 
 fn report(status: CheckStatus) -> MethodRouter {
     put(move |cx: Context, Path(id): Path<String>| async move {
         let id = cx.core().local().reported_check(&id);
-        cx.access().require_check(&id).map_err(report_error)?;
 
         let outcome = Outcome::new(status, cx.value("note").unwrap_or_default());
-        cx.access().local().report_check(&id, outcome).await.map_err(report_error)
+        cx.access().run::<ReportCheck>((id, outcome)).await.map_err(report_error)
     })
 }
 
 async fn update_check(cx: Context, Path(id): Path<String>, body: Bytes) -> ApiResult<()> {
     let id = cx.core().local().reported_check(&id);
-    cx.access().require_check(&id).map_err(report_error)?;
 
     let outcome = json::report(parse(&body)?).map_err(rejection)?;
-    cx.access().local().report_check(&id, outcome).await.map_err(report_error)
+    cx.access().run::<ReportCheck>((id, outcome)).await.map_err(report_error)
 }
 
 // Maintenance
 
 async fn set_service_maintenance(cx: Context, Path(id): Path<String>) -> ApiResult<()> {
-    set_drain(&cx, &id, is_enabled(&cx)?).await.map_err(registry_error)
+    set_drain(&cx, &id, is_enabled(&cx)?).await.map_err(failed)
 }
 
-async fn set_drain(cx: &Context, id: &str, is_drained: bool) -> Result<(), RegistryError> {
+async fn set_drain(cx: &Context, id: &str, is_drained: bool) -> Result<(), Failure> {
     let reason = cx.value("reason").unwrap_or_default();
 
-    cx.access().require_service_drain(id, is_drained)?;
-    cx.access().local().set_drain(id, is_drained, reason).await.map(drop)
+    cx.access()
+        .run::<DrainWithReason>((Drain { id: id.to_owned(), drained: is_drained }, reason.to_owned()))
+        .await
 }
 
 async fn set_node_maintenance(cx: Context) -> ApiResult<()> {
@@ -210,23 +182,14 @@ fn rejection(rejection: Rejection) -> ApiError {
 }
 
 /// Clients look for Consul's words to learn that they must register again.
-fn report_error(error: RegistryError) -> ApiError {
-    let (RegistryError::UnknownCheck(id) | RegistryError::Invalid(InvalidChange::NoTtl(id))) = &error else {
-        return registry_error(error);
+fn report_error(error: Failure) -> ApiError {
+    let Failure::Registry(RegistryError::UnknownCheck(id) | RegistryError::Invalid(InvalidChange::NoTtl(id))) =
+        &error
+    else {
+        return failed(error);
     };
     let words = format!("CheckID {id:?} does not have associated TTL");
 
-    let (status, text) = registry_error(error);
+    let (status, text) = failed(error);
     (status, format!("{text}: {words}"))
-}
-
-fn registry_error(error: RegistryError) -> ApiError {
-    match error {
-        RegistryError::Invalid(_) | RegistryError::Configured(_) => bad_request(error),
-        RegistryError::Refused(_) => forbidden(error),
-        RegistryError::Unknown(_) | RegistryError::UnknownCheck(_) => not_found(error),
-        RegistryError::NotSaved(_) | RegistryError::NotAnnounced(_) | RegistryError::ShuttingDown => {
-            server_error(error)
-        }
-    }
 }

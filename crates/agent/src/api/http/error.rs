@@ -2,14 +2,19 @@
 
 use std::fmt::Display;
 
+use axum::Json;
+use axum::body::to_bytes;
+use axum::http::StatusCode;
 use axum::http::header::{
     CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE,
 };
 use axum::response::{IntoResponse, Response};
-use axum::{Json, body::to_bytes, http::StatusCode};
-use serfdom::{Closed, Error, Failure};
+use serfdom::{Closed, Error, Failure, StateError};
+use serfdom_discovery::local::error::RegistryError;
 
 use super::rejection::reworded;
+use crate::api::operations;
+use crate::core::values::error::ValueError;
 
 /// Maximum length of an error message, in bytes. Messages repeat parts of the request; longer ones are cut.
 const MESSAGE_MAX: usize = 4 << 10;
@@ -25,6 +30,54 @@ pub(in crate::api) fn bad_request(message: impl ToString) -> ApiError {
 /// The client's token lacks a right.
 pub(in crate::api) fn forbidden(refusal: impl ToString) -> ApiError {
     (StatusCode::FORBIDDEN, refusal.to_string())
+}
+
+/// An operation has failed.
+pub(super) fn failed(failure: operations::error::Failure) -> ApiError {
+    use operations::error::Failure::{Refused, Registry, Values};
+
+    match failure {
+        Refused(refusal) => forbidden(refusal),
+        Registry(error) => registry_error(error),
+        Values(error) => value_error(error),
+        other => unavailable(other),
+    }
+}
+
+fn registry_error(error: RegistryError) -> ApiError {
+    let status = match error {
+        RegistryError::Invalid(..) => StatusCode::BAD_REQUEST,
+        RegistryError::Unknown(..) | RegistryError::UnknownCheck(..) => StatusCode::NOT_FOUND,
+        RegistryError::Refused(..) => StatusCode::FORBIDDEN,
+        RegistryError::Configured(..) => StatusCode::CONFLICT,
+        RegistryError::NotSaved(..) => StatusCode::INSUFFICIENT_STORAGE,
+        RegistryError::ShuttingDown | RegistryError::NotAnnounced(_) => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    (status, error.to_string())
+}
+
+pub(super) fn value_error(error: ValueError) -> ApiError {
+    match error {
+        ValueError::NotCaughtUp(_) => unavailable(error),
+        ValueError::State(ref cause) => (status_of(cause), error.to_string()),
+        ValueError::Node(error) => node_error(error),
+    }
+}
+
+pub(super) fn status_of(error: &StateError) -> StatusCode {
+    match error {
+        StateError::TooManyWrites
+        | StateError::Left
+        | StateError::Unmarked
+        | StateError::TooFewMembers { .. } => StatusCode::SERVICE_UNAVAILABLE,
+        StateError::ValueTooLong(_)
+        | StateError::TooManyBytes(_)
+        | StateError::TooManyKeys
+        | StateError::TooManyDeletions => StatusCode::PAYLOAD_TOO_LARGE,
+        StateError::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
+        StateError::TooFewCopies { .. } => StatusCode::GATEWAY_TIMEOUT,
+        _ => StatusCode::BAD_REQUEST,
+    }
 }
 
 /// The agent is overloaded or shuts down.

@@ -17,20 +17,20 @@ use serde::{Deserialize, Serialize};
 use serfdom::Tags;
 use serfdom::text::json::describe;
 use serfdom::text::{self, Decoded};
+use serfdom_client::remote::services::{Applied, Deregister, DrainService, Register, ReportService};
+use serfdom_client::remote::wire;
 use serfdom_discovery::health::{DRAINED, DRAINED_TAG};
-use serfdom_discovery::local::error::RegistryError;
 use serfdom_discovery::local::replies::Changed;
 use serfdom_discovery::tags;
 use utoipa::{IntoParams, ToSchema};
 
 use super::connection::Context;
-use super::error::{ApiError, ApiResult, bad_request, forbidden, unavailable};
+use super::error::{ApiError, ApiResult, bad_request, failed, forbidden, unavailable};
 use super::parameters::NoParameters;
 use crate::config::ServiceSettings;
 use crate::config::service_file::{self, Definition};
 use crate::core::Core;
 use crate::core::local::error::TagsError;
-use crate::history::ServiceAction;
 use crate::support::text::logged_name;
 
 pub(super) fn routes() -> Router {
@@ -73,9 +73,8 @@ async fn register_service(
 ) -> ApiResult<Json<Registration>> {
     let Definition { settings, mut warnings, .. } = parse_service(&body)?;
     let settings = with_id(settings, id)?;
-    cx.access().require_registration(settings.effective_id(), &settings.name).map_err(forbidden)?;
 
-    let registered = cx.access().local().register(settings).await.map_err(registry_error)?;
+    let registered = cx.access().run::<Register>(settings).await.map_err(failed)?;
     warnings.extend(registered.warning);
 
     let warning = if warnings.is_empty() { None } else { Some(warnings.join("; ")) };
@@ -114,8 +113,7 @@ async fn deregister_service(
     Path(ServiceId { id }): Path<ServiceId>,
     _: Query<NoParameters>,
 ) -> ApiResult<Json<Registration>> {
-    cx.access().require_service_change(ServiceAction::Deregister, &id).map_err(registry_error)?;
-    let warning = cx.access().local().deregister(&id).await.map_err(registry_error)?;
+    let Applied { id, warning, .. } = cx.access().run::<Deregister>(id).await.map_err(failed)?;
     Ok(Json(Registration { id, warning }))
 }
 
@@ -160,8 +158,7 @@ async fn fail_check(
 }
 
 async fn report(cx: &Context, id: String, check: Option<String>, result: Result<(), String>) -> ApiResult {
-    cx.access().require_service(&id).map_err(registry_error)?;
-    cx.access().local().report(&id, check.as_deref(), result).await.map_err(registry_error)?;
+    cx.access().run::<ReportService>(wire::Report { id, check, result }).await.map_err(failed)?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -202,8 +199,8 @@ async fn undrain_service(
 }
 
 async fn set_service_drained(cx: &Context, id: String, drained: bool) -> ApiResult<Json<Drain>> {
-    cx.access().require_service_drain(&id, drained).map_err(registry_error)?;
-    let warning = cx.access().local().set_drained(&id, drained).await.map_err(registry_error)?;
+    let Applied { warning, .. } =
+        cx.access().run::<DrainService>(wire::Drain { id, drained }).await.map_err(failed)?;
     Ok(Json(Drain { drained, warning }))
 }
 
@@ -317,16 +314,4 @@ fn tags_error(error: TagsError) -> ApiError {
         TagsError::NotSaved(_) => (StatusCode::INSUFFICIENT_STORAGE, error.to_string()),
         TagsError::ShuttingDown | TagsError::NotAnnounced(_) => unavailable(error),
     }
-}
-
-pub(super) fn registry_error(error: RegistryError) -> ApiError {
-    let status = match error {
-        RegistryError::Invalid(..) => StatusCode::BAD_REQUEST,
-        RegistryError::Unknown(..) | RegistryError::UnknownCheck(..) => StatusCode::NOT_FOUND,
-        RegistryError::Refused(..) => StatusCode::FORBIDDEN,
-        RegistryError::Configured(..) => StatusCode::CONFLICT,
-        RegistryError::NotSaved(..) => StatusCode::INSUFFICIENT_STORAGE,
-        RegistryError::ShuttingDown | RegistryError::NotAnnounced(_) => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    (status, error.to_string())
 }

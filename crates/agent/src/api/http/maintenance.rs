@@ -1,16 +1,19 @@
 //! `/v1/members/{name}/drain`: the drain of any member, or of one of its services.
 
+use axum::body::Bytes;
+use axum::extract::Path;
+use axum::http::StatusCode;
 use axum::routing::put;
-use axum::{Json, Router, body::Bytes, extract::Path, http::StatusCode};
+use axum::{Json, Router};
 use axum_extra::extract::Query;
 use serde::Deserialize;
-use serfdom_client::remote::maintenance::{ErrorKind, MaintenanceError};
-use serfdom_client::remote::wire::MemberDrain;
+use serfdom_client::remote::maintenance::{DrainMember, ErrorKind, MaintenanceError};
+use serfdom_client::remote::wire::{MaintenanceCall, MemberDrain};
 use utoipa::IntoParams;
 
 use super::connection::Context;
-use super::error::{ApiError, ApiResult};
-use super::local::{Drain, registry_error, require_empty};
+use super::error::{ApiError, ApiResult, failed};
+use super::local::{Drain, require_empty};
 use super::parameters::not_empty;
 
 pub(super) fn routes() -> Router {
@@ -71,11 +74,10 @@ async fn undrain_member(
 const BODY_REMEDY: &str = "give 'service' and 'reason' in the URL";
 
 async fn apply(cx: &Context, member: &str, drain: MemberDrain) -> ApiResult<Json<Drain>> {
-    cx.access().require_drain(Some(member), &drain).map_err(registry_error)?;
-
-    let local = cx.access().local();
-    let warning = cx.core().drain_member(&local, Some(member), &drain).await.map_err(api_error)?;
-    Ok(Json(Drain { drained: drain.drained, warning }))
+    let drained = drain.drained;
+    let call = MaintenanceCall { member: Some(member.to_owned()), body: drain };
+    let warning = cx.access().run::<DrainMember>(call).await.map_err(failed)?.map_err(api_error)?;
+    Ok(Json(Drain { drained, warning }))
 }
 
 fn api_error(error: MaintenanceError) -> ApiError {

@@ -2,21 +2,17 @@
 
 use std::iter;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::sse;
 use axum_extra::extract::Query;
-use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, Stream, StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use serde::Deserialize;
 use serfdom_client::remote::services::{ChangeDocument, InstanceDocument, Selection, ServiceDocument};
 use serfdom_discovery::catalog::Catalog;
 use tokio::task::coop::consume_budget;
-use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 use utoipa::IntoParams;
 
 use super::auth::Auth;
@@ -25,12 +21,10 @@ use super::error::{ApiResult, bad_request, try_later};
 use super::events::{event_stream, probed, server_sent};
 use super::parameters::{not_empty, switch};
 use crate::api::connection_limit::Resource;
-use crate::core::catalog::{Incomplete, LiveCatalog};
-use crate::model::changes::{ChangeTracker, Changes};
+use crate::core::catalog::Incomplete;
+use crate::core::instance_watch::InstanceWatch;
+use crate::model::changes::Changes;
 use crate::model::selection::{Errors, require_known, selected_instances, selected_services};
-
-/// How often a stream reads an incomplete catalog. It can become complete at a deadline, without a change.
-const INCOMPLETE_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -120,69 +114,24 @@ pub(super) async fn stream_service_changes(cx: Context, Query(filter): Query<Cha
     let selection = selection(filter.name, filter.tag, filter.local)?;
     let live = cx.core().catalog().clone();
 
-    let next_change = live.next_change().boxed();
     let catalog = live.current().await;
     let active = cx.slot.hold(Resource::EventStream).map_err(try_later)?;
 
-    let tracker = ChangeTracker::new(selection.clone(), errors_for(&cx));
-    let follower = Follower { live, next_change, tracker, selection, is_synced: false };
+    let watch = InstanceWatch::new(live, selection, errors_for(&cx));
 
     // The status is 200 also while the agent starts or stops: an `EventSource` does not reconnect after another one.
-    let first = if follower.can_follow(&catalog) {
-        follower.advance(catalog).await
+    let first = if watch.can_follow(&catalog) {
+        watch.advance(catalog).await
     } else {
-        Some((Box::new(iter::empty::<ChangeDocument>()) as Changes, follower))
+        Some((Box::new(iter::empty::<ChangeDocument>()) as Changes, watch))
     };
-    let Some((current, follower)) = first else { return Ok(event_stream(stream::empty(), active)) };
-    Ok(event_stream(probed(events(current, follower), cx.socket.clone()), active))
+    let Some((current, watch)) = first else { return Ok(event_stream(stream::empty(), active)) };
+    Ok(event_stream(probed(events(current, watch), cx.socket.clone()), active))
 }
 
-/// The position of one stream. It has no task and no queue: it reads the catalog when its client can take more.
-struct Follower {
-    live: Arc<LiveCatalog>,
-    /// Completes at the first change that the tracker may not have.
-    next_change: BoxFuture<'static, Result<(), serfdom::Error>>,
-    tracker: ChangeTracker,
-    selection: Selection,
-    /// Whether the stream has had a complete catalog.
-    is_synced: bool,
-}
-
-impl Follower {
-    fn can_follow(&self, catalog: &Catalog) -> bool {
-        catalog.serves_services() && Incomplete::check_selection(catalog, &self.selection).is_ok()
-    }
-
-    /// Waits for the next complete catalog. `None` when the node has shut down.
-    async fn next(mut self) -> Option<(Changes, Self)> {
-        loop {
-            if self.is_synced {
-                self.next_change.await.ok()?;
-            } else if let Ok(change) = timeout(INCOMPLETE_INTERVAL, self.next_change).await {
-                change.ok()?;
-            }
-            self.next_change = self.live.next_change().boxed();
-
-            let catalog = self.live.current().await;
-            if self.can_follow(&catalog) && !(self.is_synced && self.tracker.is_at(&catalog)) {
-                return self.advance(catalog).await;
-            }
-        }
-    }
-
-    /// Runs on another thread, because all members of a large cluster can change at once.
-    async fn advance(mut self, catalog: Arc<Catalog>) -> Option<(Changes, Self)> {
-        let synced = (!self.is_synced).then(ChangeDocument::synced);
-        self.is_synced = true;
-
-        let advance = move || (Box::new(self.tracker.advance(catalog).chain(synced)) as Changes, self);
-        spawn_blocking(advance).await.ok()
-    }
-}
-
-fn events(current: Changes, follower: Follower) -> impl Stream<Item = sse::Event> {
+fn events(current: Changes, watch: InstanceWatch) -> impl Stream<Item = sse::Event> {
     let first = stream::iter(current);
-    let later = stream::unfold(follower, Follower::next).flat_map(stream::iter);
+    let later = stream::unfold(watch, InstanceWatch::next).flat_map(stream::iter);
 
     first.chain(later).then(|change| async move {
         // The node runs between the parts of a long list.

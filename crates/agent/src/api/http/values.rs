@@ -12,17 +12,18 @@ use axum::{Json, Router};
 use axum_extra::extract::Query;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
-use serfdom::{SharedValue, StateError};
-use serfdom_client::remote::values::{Change, Value, ValueDocument, ValueHistory};
+use serfdom::SharedValue;
+use serfdom_client::remote::values::{Change, ListVersions, Value, ValueDocument, ValueHistory};
+use serfdom_client::remote::wire::KeyRequest;
 use tokio::task::yield_now;
 use utoipa::{IntoParams, ToSchema};
 
 use super::connection::Context;
-use super::error::{ApiError, ApiResult, bad_request, forbidden, node_error, unavailable};
+use super::error::{ApiResult, bad_request, failed, value_error};
 use super::parameters::not_empty;
+use crate::api::operations::values::{ListValues, ReadValue, WriteValue};
 use crate::core::values::error::ValueError;
 use crate::core::values::history::with_origin;
-use crate::model::tokens::{Need, Right};
 use crate::support::text::quote;
 use crate::support::time_text::rfc3339;
 
@@ -124,8 +125,7 @@ struct WrittenValue {
 #[utoipa::path(get, path = "/v1/kv", params(ListParameters),
     responses((status = 200, description = "The values, sorted by key.", body = SharedValueList)))]
 async fn list_values(cx: Context, Query(parameters): Query<ListParameters>) -> ApiResult {
-    cx.access().require(Need::Prefix(Right::ReadValue, &parameters.prefix)).map_err(forbidden)?;
-    let values = cx.core().list_values(&parameters.prefix).await.map_err(value_error)?;
+    let values = cx.access().run::<ListValues>(parameters.prefix).await.map_err(failed)?;
 
     let pieces = stream::unfold(values.into_iter().enumerate(), async |mut values| {
         yield_now().await;
@@ -170,9 +170,8 @@ async fn get_value(
     Query(parameters): Query<KeyParameter>,
 ) -> ApiResult {
     let key = requested_key(key, parameters.full_key.as_deref())?;
-    cx.access().require(Need::Name(Right::ReadValue, &key)).map_err(forbidden)?;
 
-    let Some(value) = cx.core().value(&key).await.map_err(value_error)? else {
+    let Some(value) = cx.access().run::<ReadValue>(key.clone()).await.map_err(failed)? else {
         return Err((StatusCode::NOT_FOUND, format!("the key {} does not exist", quote(key.as_bytes()))));
     };
 
@@ -214,9 +213,8 @@ fn percent_encoded(name: &str) -> String {
     responses((status = 200, description = "The versions that this agent has seen.", body = ValueHistory)))]
 async fn value_history(cx: Context, Query(parameters): Query<HistoryParameters>) -> ApiResult {
     let key = parameters.key;
-    cx.access().require(Need::Name(Right::ReadValue, &key)).map_err(forbidden)?;
 
-    let versions = cx.core().value_history(&key).await.map_err(value_error)?;
+    let versions = cx.access().run::<ListVersions>(KeyRequest { key: key.clone() }).await.map_err(failed)?;
     if versions.is_empty() {
         let message = format!("this agent has no version of the key {}", quote(key.as_bytes()));
         return Err((StatusCode::NOT_FOUND, message));
@@ -279,49 +277,22 @@ async fn write(cx: &Context, change: Change, parameters: &WriteParameters, heade
         return Err(bad_request("'copies' is 0; this agent counts as one copy, so give at least 1"));
     }
 
-    cx.access().require_keys(&[change.key()]).map_err(forbidden)?;
-    let token = cx.access().token_name();
-    let warning = cx
-        .core()
-        .values()
-        .write(&change, copies.unwrap_or(1), token.as_deref())
-        .await
-        .map_err(value_error)?;
-    Ok(Json(WrittenValue { key: change.key().to_owned(), warning }).into_response())
-}
-
-fn value_error(error: ValueError) -> ApiError {
-    match error {
-        ValueError::NotCaughtUp(_) => unavailable(error),
-        ValueError::State(ref cause) => (status_of(cause), error.to_string()),
-        ValueError::Node(error) => node_error(error),
-    }
-}
-
-fn status_of(error: &StateError) -> StatusCode {
-    match error {
-        StateError::TooManyWrites
-        | StateError::Left
-        | StateError::Unmarked
-        | StateError::TooFewMembers { .. } => StatusCode::SERVICE_UNAVAILABLE,
-        StateError::ValueTooLong(_)
-        | StateError::TooManyBytes(_)
-        | StateError::TooManyKeys
-        | StateError::TooManyDeletions => StatusCode::PAYLOAD_TOO_LARGE,
-        StateError::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
-        StateError::TooFewCopies { .. } => StatusCode::GATEWAY_TIMEOUT,
-        _ => StatusCode::BAD_REQUEST,
-    }
+    let key = change.key().to_owned();
+    let warning = cx.access().run::<WriteValue>((change, copies.unwrap_or(1))).await.map_err(failed)?;
+    Ok(Json(WrittenValue { key, warning }).into_response())
 }
 
 #[cfg(test)]
 mod tests {
+    use serfdom::StateError;
+
     use super::*;
+    use crate::core::values::error::ValueError;
 
     #[test]
     fn full_store_is_no_fault_of_the_request() {
         for error in [StateError::TooManyKeys, StateError::TooManyDeletions] {
-            assert_eq!(value_error(ValueError::State(error)).0, StatusCode::PAYLOAD_TOO_LARGE);
+            assert_eq!(failed(ValueError::State(error).into()).0, StatusCode::PAYLOAD_TOO_LARGE);
         }
     }
 

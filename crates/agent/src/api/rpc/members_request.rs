@@ -1,20 +1,18 @@
 //! The meanings of the command `members-filtered`.
 //!
 //! HashiCorp's agent closes the connection at an unknown command, but takes each of these requests for a filter. A new
-//! request is a [`Call`], and no further meaning.
+//! request is a [call](super::calls), and no further meaning.
 
 use serfdom::Name;
 use serfdom_client::message::{
     CALL_STATUS, CATALOG_STATUS, CONDITIONS_TAG, HISTORY_STATUS, MembersFilteredRequest,
 };
 
-use super::calls::call::Call;
-use crate::api::call::InvalidCall;
 use crate::core::member_filter::Filter;
 
 /// What a client asks for.
 #[derive(Debug)]
-pub(super) enum MembersRequest {
+pub(super) enum MembersRequest<'a> {
     /// The members that match.
     Members(Filter),
     /// The members that match, and their conditions.
@@ -25,25 +23,28 @@ pub(super) enum MembersRequest {
     },
     /// The history of this member, or else of all members.
     History(Option<Name>),
-    Call(Call),
+    Call {
+        name: String,
+        body: &'a [u8],
+    },
 }
 
-impl MembersRequest {
-    pub(super) fn decode(request: &MembersFilteredRequest) -> Result<Self, InvalidCall> {
+impl<'a> MembersRequest<'a> {
+    pub(super) fn decode(request: &'a MembersFilteredRequest) -> Self {
         let first_key = request.tags.iter().flatten().next().map(|(key, _)| key.as_bytes());
         let with_conditions = request.tags.as_ref().is_some_and(|tags| tags.get(CONDITIONS_TAG).is_some());
 
         let status = request.status.to_string();
         if let Some(name) = status.strip_prefix(CALL_STATUS) {
-            return Call::decode(name, first_key.unwrap_or_default()).map(Self::Call);
+            return Self::Call { name: name.to_owned(), body: first_key.unwrap_or_default() };
         }
 
-        Ok(match status.as_str() {
+        match status.as_str() {
             CATALOG_STATUS => Self::Catalog { with_conditions },
             _ if with_conditions => Self::Conditions(filter(request)),
             HISTORY_STATUS => Self::History(first_key.map(Name::from)),
             _ => Self::Members(filter(request)),
-        })
+        }
     }
 }
 
@@ -58,42 +59,33 @@ fn filter(request: &MembersFilteredRequest) -> Filter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::rpc::calls::call::AgentCall;
 
-    fn decode(status: &str, keys: &[&str]) -> Result<MembersRequest, InvalidCall> {
+    fn request(status: &str, keys: &[&str]) -> MembersFilteredRequest {
         let tags = Some(keys.iter().map(|key| (*key, "")).collect());
-        MembersRequest::decode(&MembersFilteredRequest { tags, status: status.into(), name: "".into() })
+        MembersFilteredRequest { tags, status: status.into(), name: "".into() }
     }
 
     #[test]
     fn status_and_tags_select_the_meaning() {
         use MembersRequest::{Catalog, Conditions, History, Members};
 
-        assert!(matches!(decode("alive", &["role"]), Ok(Members(_))));
-        assert!(matches!(decode("serfdom:history", &["a"]), Ok(History(Some(name))) if name == "a"));
-        assert!(matches!(decode("serfdom:history", &[]), Ok(History(None))));
-        assert!(matches!(decode("serfdom:catalog", &[]), Ok(Catalog { with_conditions: false })));
+        assert!(matches!(MembersRequest::decode(&request("alive", &["role"])), Members(_)));
+        assert!(
+            matches!(MembersRequest::decode(&request("serfdom:history", &["a"])), History(Some(name)) if name == "a")
+        );
+        assert!(matches!(MembersRequest::decode(&request("serfdom:history", &[])), History(None)));
+        assert!(matches!(
+            MembersRequest::decode(&request("serfdom:catalog", &[])),
+            Catalog { with_conditions: false }
+        ));
 
         let tag = ["serfdom:conditions"];
-        assert!(matches!(decode("serfdom:catalog", &tag), Ok(Catalog { with_conditions: true })));
+        assert!(matches!(
+            MembersRequest::decode(&request("serfdom:catalog", &tag)),
+            Catalog { with_conditions: true }
+        ));
         assert!(
-            matches!(decode("alive", &tag), Ok(Conditions(filter)) if filter == Filter::new(b"", b"alive"))
+            matches!(MembersRequest::decode(&request("alive", &tag)), Conditions(filter) if filter == Filter::new(b"", b"alive"))
         );
-    }
-
-    #[test]
-    fn call_without_arguments_needs_no_body() {
-        let call = decode("serfdom:call:health-problems", &[]);
-        assert!(matches!(call, Ok(MembersRequest::Call(Call::Agent(AgentCall::Problems)))), "{call:?}");
-    }
-
-    #[test]
-    fn invalid_call_is_an_error_without_control_characters() {
-        let error = |status, body| decode(status, &[body]).expect_err(status).to_string();
-
-        assert_eq!(error("serfdom:call:x\n", "null"), r"this agent does not have the call 'x\n'; upgrade it");
-
-        let text = error("serfdom:call:values-get", r#"{"\u001b": 1}"#);
-        assert!(text.starts_with(r"invalid request: unknown field `\x1b`"), "{text}");
     }
 }

@@ -7,6 +7,7 @@ mod encoded_members;
 pub(crate) mod listener;
 mod members_request;
 pub(crate) mod queries;
+mod reader;
 mod records;
 mod rights;
 mod session;

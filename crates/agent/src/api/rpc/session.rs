@@ -11,12 +11,12 @@ use serfdom_proto::wire::swim::Kind;
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::calls::{self, call::Call};
+use super::calls::{self, Started};
 use super::client::{Client, Shared};
 use super::commands::{self, ResponseWithWarnings, call_response, encoded_key, outcome};
 use super::listener::{ReadHalf, RpcListener};
 use super::members_request::MembersRequest;
-use super::rights::{check_command, check_members_request, refusal_response};
+use super::rights::{check_command, refusal_response};
 use super::streams::{Opened, StreamError, Streams};
 use crate::api::WRONG_TOKEN_DELAY;
 use crate::api::connection_limit::Slot;
@@ -24,6 +24,7 @@ use crate::api::server::Accepted;
 use crate::core::info::Scripts;
 use crate::core::keys::KeyCommand;
 use crate::core::member_filter::Filter;
+use crate::core::subscription::Subscription;
 
 /// How long a client may take for the handshake and authentication. Then its connection is closed.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,6 +37,7 @@ struct Session {
     client: Arc<Client>,
     slot: Arc<Slot>,
     streams: Streams,
+    subscription: Arc<Subscription>,
     /// The warnings about the previous request, if it was of a kind that can have some.
     warnings: Option<Vec<String>>,
 }
@@ -45,7 +47,8 @@ pub(super) async fn run(shared: Arc<Shared>, accepted: Accepted<RpcListener>, sl
     let Accepted { stream, from } = accepted;
     let client = Arc::new(Client::new(shared, from, stream.writer));
     let streams = Streams::new(client.clone(), slot.clone());
-    let mut session = Session { client: client.clone(), slot, streams, warnings: None };
+    let mut session =
+        Session { client: client.clone(), slot, streams, subscription: Arc::default(), warnings: None };
 
     let served = tokio::select! {
         biased;
@@ -191,15 +194,7 @@ impl Session {
         let client = self.client.clone();
         let core = client.core();
 
-        let request = match MembersRequest::decode(&request) {
-            Ok(request) => request,
-            Err(error) => return client.respond(&call_response(seq, Err(error))).await,
-        };
-        if let Err(error) = check_members_request(&client.access, &request) {
-            return client.respond(&call_response(seq, Err(error))).await;
-        }
-
-        let response = match request {
+        let response = match MembersRequest::decode(&request) {
             MembersRequest::Members(filter) => return self.list_members(seq, Some(filter)).await,
             MembersRequest::Conditions(filter) => commands::conditions(core, seq, &filter).await,
             MembersRequest::Catalog { with_conditions } => {
@@ -208,32 +203,25 @@ impl Session {
             MembersRequest::History(member) => {
                 commands::history(core, seq, member, client.access.check_errors())
             }
-            MembersRequest::Call(call) => return self.call(seq, call).await,
+            MembersRequest::Call { name, body } => return self.call(seq, &name, body).await,
         };
         client.respond(&response).await
     }
 
     /// Executes a call and responds, or starts a task that responds later.
-    async fn call(&mut self, seq: u64, call: Call) -> io::Result<()> {
-        let response = match call {
+    async fn call(&mut self, seq: u64, name: &str, body: &[u8]) -> io::Result<()> {
+        let response = match calls::start(&self.client.access, &self.subscription, name, body) {
+            Err(error) => call_response(seq, Err(error)),
             // A call may have several steps. A task completes it even if the connection is closed.
-            Call::Agent(call) => {
-                let core = self.client.shared.core.clone();
-                let access = &self.client.access;
-                let caller = calls::Caller {
-                    local: access.local(),
-                    errors: access.check_errors(),
-                    token: access.token_name(),
-                };
-                tokio::spawn(async move { call_response(seq, calls::execute(&core, caller, call).await) })
-                    .await?
-            }
-            Call::Query(call) => match self.streams.open_call(seq, call).await {
+            Ok(Started::Ordered(work)) => call_response(seq, tokio::spawn(work).await?),
+            Ok(Started::Waiting(work)) => match self.streams.open_call(seq, work).await {
                 Ok(()) => return Ok(()),
                 Err(error) => call_response(seq, Err(error)),
             },
-            Call::OpenReader(request) => call_response(seq, self.streams.open_reader(seq, request).await),
-            Call::NextPage(request) => match self.streams.request_page(seq, request.reader) {
+            Ok(Started::OpenReader(request)) => {
+                call_response(seq, self.streams.open_reader(seq, request).await)
+            }
+            Ok(Started::NextPage(request)) => match self.streams.request_page(seq, request.reader) {
                 Ok(()) => return Ok(()),
                 Err(error) => call_response(seq, Err(error)),
             },

@@ -1,8 +1,7 @@
-//! The streams of one client: events, the log, the replies to its queries, and its readers of shared values. Each has a
+//! The streams of one client: events, the log, the replies to its queries, and its readers. Each has a
 //! task of its own.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,30 +11,28 @@ use futures_util::future::BoxFuture;
 use serfdom::{Event, Events};
 use serfdom_client::message::{EventRecord, LogRecord, QueryRequest};
 use serfdom_client::remote::queries::CALLS_MAX;
-use serfdom_client::remote::wire::OpenRequest;
 use serfdom_client::{Text, record};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::calls;
-use super::calls::call::QueryCall;
-use super::calls::reader::Reader;
+use super::calls::Work;
 use super::client::Client;
 use super::commands::call_response;
 use super::queries::{self, InvalidFilter, ReceivedQueries};
+use super::reader::{Reader, Subject};
 use super::records::event_record;
 use crate::api::connection_limit::{LimitReached, Resource, Slot};
+use crate::api::operations::error::Failure;
 use crate::core::NoLog;
 use crate::core::queries::{ClientQuery, InternalQuery};
-use crate::core::values::error::ValueError;
 use crate::model::events::EventFilter;
 use crate::support::logging::{Watch, parse_level};
 
 /// Maximum number of event streams per client: one for each kind of event, and a few more. At the limit a new stream
 /// is rejected, because the same client owns all others.
 const STREAMS_MAX: usize = 64;
-/// Maximum number of lists and watches of shared values per client. Each can hold a list of all keys.
+/// Maximum number of lists and watches per client. Each can hold a list of all keys.
 const READERS_MAX: usize = 16;
 /// Maximum number of pending queries per client. Each is a task, and tools need far fewer. At the limit a new query is
 /// rejected.
@@ -70,7 +67,7 @@ pub(super) enum StreamError {
     #[error(transparent)]
     NoLog(#[from] NoLog),
     #[error(transparent)]
-    Values(#[from] ValueError),
+    Operation(#[from] Failure),
     #[error("too many queries: the limit is {QUERIES_MAX}")]
     ClientQueryLimit,
     #[error("too many queries: {0}")]
@@ -103,7 +100,7 @@ pub(super) struct Streams {
     /// Event streams, by the sequence number of the request that opened them.
     event_streams: BTreeMap<u64, StopHandle>,
     monitor: Option<Monitor>,
-    /// Readers of shared values, by the sequence number of the request that opened them. Each receives the sequence
+    /// Readers, by the sequence number of the request that opened them. Each receives the sequence
     /// numbers of the requests for its pages.
     readers: BTreeMap<u64, mpsc::Sender<u64>>,
     query_permits: Arc<Semaphore>,
@@ -194,28 +191,23 @@ impl Streams {
         })))
     }
 
-    /// Starts a call that waits for another member. Other requests go on in the meantime.
-    pub(super) async fn open_call(&mut self, seq: u64, call: QueryCall) -> Result<(), StreamError> {
+    /// Starts a call that may wait for long. Other requests go on in the meantime.
+    pub(super) async fn open_call(&mut self, seq: u64, work: Work) -> Result<(), StreamError> {
         let permit = self.call_permits.clone().acquire_owned().await;
         let held = self.slot.hold(Resource::Query).map_err(StreamError::ServerQueryLimit)?;
 
         let client = self.client.clone();
         self.start(Opened(Box::pin(async move {
             let _held = (permit, held);
-            let result = calls::queries::execute(client.core(), call).await;
-            let response = call_response(seq, Ok::<_, Infallible>(result));
+            let response = call_response(seq, work.await);
             // The session notices a broken connection too.
             let _ = client.write(&response).await;
         })));
         Ok(())
     }
 
-    /// Opens a list or a watch of shared values. Returns the result of the call.
-    pub(super) async fn open_reader(
-        &mut self,
-        seq: u64,
-        request: OpenRequest,
-    ) -> Result<Vec<u8>, StreamError> {
+    /// Opens a list or a watch. Returns the result of the call.
+    pub(super) async fn open_reader(&mut self, seq: u64, subject: Subject) -> Result<Vec<u8>, StreamError> {
         self.readers.retain(|_, requests| !requests.is_closed());
         if self.readers.contains_key(&seq) {
             return Err(StreamError::SequenceInUse);
@@ -225,7 +217,7 @@ impl Streams {
         }
         let held = self.slot.hold(Resource::EventStream).map_err(StreamError::ServerStreamLimit)?;
 
-        let (reader, result) = Reader::open(self.client.core(), seq, request).await?;
+        let (reader, result) = Reader::open(&self.client.access, seq, subject).await?;
         let (sender, requests) = mpsc::channel(1);
         self.readers.insert(seq, sender);
 

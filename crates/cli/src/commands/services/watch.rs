@@ -1,11 +1,14 @@
 //! Prints the changes of instances.
 
+use serfdom_agent::command_line::silence;
+use serfdom_client::remote::call;
 use serfdom_client::remote::services::{self, ChangeDocument, InstanceDocument, WEIGHT_DEFAULT};
+use serfdom_client::remote::wire::{NextRequest, Opened, Page, name};
 
 use super::list::{NOT_READ, endpoint, reasons};
 use super::*;
 
-/// Minimum time between two requests. The RPC protocol has no stream for services.
+/// Minimum time between two requests to an agent that has no watches.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after a request is this many times its duration, so that a large cluster does not keep the agent busy.
 const POLL_FACTOR: u32 = 20;
@@ -16,13 +19,39 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
 }
 
 async fn watch(agent: &Client, selection: &Selection, out: &mut Output) -> Result {
-    let mut known = request(NOT_READ, services::instances(agent, selection)).await?;
-    print(&[], &known, out);
-    if out.is_json {
-        out.record("", &ChangeDocument::synced());
-    } else if known.is_empty() {
-        note("there is no such instance yet; waiting for one.");
+    let open = async {
+        match call(agent, name::SERVICES_OPEN, selection).await {
+            Err(error) if error.is_unknown_call() => Ok(None),
+            result => result.map(Some),
+        }
+    };
+    let Some(Opened { reader, .. }) = request(NOT_READ, open).await? else {
+        return poll(agent, selection, out).await;
+    };
+
+    let next = NextRequest { reader };
+    let mut is_empty = true;
+    while out.error.is_none() {
+        let page: Result<Page<ChangeDocument>, _> = tokio::select! {
+            page = call(agent, name::VALUES_NEXT, &next) => page.map_err(|error| escape_control(error.to_string())),
+            () = silence(agent, TIMEOUT) => Err(format!("no response within {TIMEOUT:?}")),
+        };
+
+        for change in page.map_err(|error| disconnected(&format!("{NOT_READ}: {error}"), out))?.changes {
+            if change.instance.is_none() {
+                print_synced(is_empty, out);
+            }
+            print([change], out);
+            is_empty = false;
+        }
     }
+    Ok(())
+}
+
+async fn poll(agent: &Client, selection: &Selection, out: &mut Output) -> Result {
+    let mut known = request(NOT_READ, services::instances(agent, selection)).await?;
+    print(ChangeDocument::between(&[], &known), out);
+    print_synced(known.is_empty(), out);
 
     let mut pause = POLL_INTERVAL;
     while out.error.is_none() {
@@ -35,16 +64,24 @@ async fn watch(agent: &Client, selection: &Selection, out: &mut Output) -> Resul
         };
         pause = (start.elapsed() * POLL_FACTOR).clamp(POLL_INTERVAL, TIMEOUT);
 
-        print(&known, &latest, out);
+        print(ChangeDocument::between(&known, &latest), out);
         known = latest;
     }
     Ok(())
 }
 
-fn print(before: &[InstanceDocument], after: &[InstanceDocument], out: &mut Output) {
+fn print_synced(is_empty: bool, out: &mut Output) {
+    if out.is_json {
+        out.record("", &ChangeDocument::synced());
+    } else if is_empty {
+        note("there is no such instance yet; waiting for one.");
+    }
+}
+
+fn print(changes: impl IntoIterator<Item = ChangeDocument>, out: &mut Output) {
     let time = chrono::Local::now().format("%Y/%m/%d %H:%M:%S%.3f").to_string();
 
-    for change in ChangeDocument::between(before, after) {
+    for change in changes {
         let Some(instance) = &change.instance else { continue };
         let InstanceDocument { name, node, id, .. } = instance;
         let place = escape_control(format!("{name}  {node}  {id}  {}", endpoint(instance)));

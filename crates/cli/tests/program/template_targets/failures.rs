@@ -14,7 +14,7 @@ use crate::harness::wait::until;
 use crate::kv::kv;
 use crate::service_discovery::{KillOnDrop, address, configured, run};
 
-fn serf(agent: &Host, arguments: &[&str]) -> Command {
+pub(super) fn serf(agent: &Host, arguments: &[&str]) -> Command {
     let mut command = Command::new(Program::Ours.path());
     command.args(arguments).env("SERF_RPC_ADDR", &agent.rpc).current_dir(agent.path(""));
     command

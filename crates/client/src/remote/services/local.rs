@@ -3,9 +3,16 @@
 use serde::{Deserialize, Serialize};
 
 use super::settings::ServiceSettings;
-use crate::Client;
-use crate::remote::call::{CallError, call};
-use crate::remote::wire::{Drain, Report, name};
+use crate::remote::call::{CallError, send};
+use crate::remote::wire::{Drain, Report};
+use crate::{Client, operations};
+
+operations! {
+    pub Register(ServiceSettings) -> Applied = SERVICES_REGISTER;
+    pub Deregister(String) -> Applied = SERVICES_DEREGISTER;
+    pub ReportService(Report) -> () = SERVICES_REPORT;
+    pub DrainService(Drain) -> Applied = SERVICES_DRAIN;
+}
 
 /// A change that the agent has made.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -24,7 +31,7 @@ pub struct Applied {
 /// The service is invalid or has a `run` check, or its ID belongs to a configuration file. Or the agent has no services,
 /// or the connection has failed.
 pub async fn register(client: &Client, service: &ServiceSettings) -> Result<Applied, CallError> {
-    call(client, name::SERVICES_REGISTER, service).await
+    send::<Register>(client, service).await
 }
 
 /// Removes a registered service from the agent's node.
@@ -33,7 +40,7 @@ pub async fn register(client: &Client, service: &ServiceSettings) -> Result<Appl
 ///
 /// The ID is unknown, or belongs to a configuration file. Or the agent has no services, or the connection has failed.
 pub async fn deregister(client: &Client, id: &str) -> Result<Applied, CallError> {
-    call(client, name::SERVICES_DEREGISTER, &id).await
+    send::<Deregister>(client, &id.to_owned()).await
 }
 
 /// Reports the result of a check that has a `ttl`. `check` is its name. The text of a failure becomes its error.
@@ -47,12 +54,8 @@ pub async fn report(
     check: Option<&str>,
     result: Result<(), String>,
 ) -> Result<(), CallError> {
-    call(
-        client,
-        name::SERVICES_REPORT,
-        &Report { id: id.to_owned(), check: check.map(str::to_owned), result },
-    )
-    .await
+    send::<ReportService>(client, &Report { id: id.to_owned(), check: check.map(str::to_owned), result })
+        .await
 }
 
 /// Takes one service of the agent's node out of service discovery, or puts it back.
@@ -61,5 +64,5 @@ pub async fn report(
 ///
 /// The ID is unknown. Or the agent has no services, or the connection has failed.
 pub async fn set_drained(client: &Client, id: &str, drained: bool) -> Result<Applied, CallError> {
-    call(client, name::SERVICES_DRAIN, &Drain { id: id.to_owned(), drained }).await
+    send::<DrainService>(client, &Drain { id: id.to_owned(), drained }).await
 }

@@ -5,9 +5,14 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::document::Version;
-use crate::Client;
-use crate::remote::call::{CallError, call};
-use crate::remote::wire::{KeyRequest, RevertRequest, name};
+use crate::remote::call::{CallError, send};
+use crate::remote::wire::{KeyRequest, RevertRequest};
+use crate::{Client, operations};
+
+operations! {
+    pub ListVersions(KeyRequest) -> Vec<Version> = VALUES_HISTORY;
+    pub RevertValues(RevertRequest) -> Reverted = VALUES_REVERT_PREFIX;
+}
 
 /// The result of [`revert_prefix`] and [`preview_revert`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -30,7 +35,7 @@ pub struct Reverted {
 /// The key is invalid, the agent has not caught up with its cluster or does not have the call, or the connection has
 /// failed.
 pub async fn history(client: &Client, key: &str) -> Result<Vec<Version>, CallError> {
-    call(client, name::VALUES_HISTORY, &KeyRequest { key: key.to_owned() }).await
+    send::<ListVersions>(client, &KeyRequest { key: key.to_owned() }).await
 }
 
 /// Writes the last values of deleted keys that begin with `prefix`: those of the latest deletion, or with `since` those
@@ -46,7 +51,7 @@ pub async fn revert_prefix(
     since: Option<Duration>,
 ) -> Result<Reverted, CallError> {
     let request = RevertRequest { prefix: prefix.to_owned(), since, is_dry_run: false };
-    call(client, name::VALUES_REVERT_PREFIX, &request).await
+    send::<RevertValues>(client, &request).await
 }
 
 /// The keys that [`revert_prefix`] would write.
@@ -60,5 +65,5 @@ pub async fn preview_revert(
     since: Option<Duration>,
 ) -> Result<Reverted, CallError> {
     let request = RevertRequest { prefix: prefix.to_owned(), since, is_dry_run: true };
-    call(client, name::VALUES_REVERT_PREFIX, &request).await
+    send::<RevertValues>(client, &request).await
 }

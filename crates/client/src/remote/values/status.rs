@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serfdom::text::printable;
 
-use super::fallback::is_unknown_call;
-use crate::Client;
-use crate::remote::call::{CallError, call};
+use crate::remote::call::{CallError, call, send};
 use crate::remote::wire::name;
+use crate::{Client, operations};
+
+operations! {
+    pub ValueStatus(()) -> Status = VALUES_STATUS;
+}
 
 /// The state of an agent's values. Returned by [`status`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -73,9 +76,9 @@ pub fn describe_wait(awaited: &[String]) -> String {
 ///
 /// The connection has failed.
 pub async fn status(client: &Client) -> Result<Option<Status>, CallError> {
-    match call(client, name::VALUES_STATUS, &()).await {
-        Err(error) if is_unknown_call(&error) => Ok(None),
-        result => result,
+    match send::<ValueStatus>(client, &()).await {
+        Err(error) if error.is_unknown_call() => Ok(None),
+        result => result.map(Some),
     }
 }
 

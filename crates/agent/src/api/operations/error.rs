@@ -1,4 +1,4 @@
-//! Why a valid call has failed.
+//! Why an operation has failed.
 
 use serfdom_discovery::local::error::RegistryError;
 use tokio::task::JoinError;
@@ -7,19 +7,24 @@ use crate::core::catalog::Incomplete;
 use crate::core::health::NoHealth;
 use crate::core::jobs::NoChoice;
 use crate::core::keys::rotation::RotationError;
+use crate::core::subscription::SubscriptionError;
 use crate::core::values::error::ValueError;
 use crate::model::selection::UnknownService;
+use crate::model::tokens::Refusal;
 
-/// The result of a call in JSON.
-pub(in crate::api::rpc) type Outcome = Result<Vec<u8>, CallFailure>;
+pub(in crate::api) type Outcome<T> = Result<T, Failure>;
 
 /// The text is the message for the client.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::api::rpc) enum CallFailure {
+pub(in crate::api) enum Failure {
+    #[error(transparent)]
+    Refused(#[from] Refusal),
     #[error(transparent)]
     Incomplete(#[from] Incomplete),
     #[error("{0}; try again later, or run `serf doctor`")]
     IncompleteServices(Incomplete),
+    #[error(transparent)]
+    Subscription(#[from] SubscriptionError),
     #[error(transparent)]
     NoHealth(#[from] NoHealth),
     #[error(transparent)]

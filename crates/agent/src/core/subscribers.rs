@@ -12,43 +12,42 @@ use tokio::time::sleep;
 
 use crate::core::catalog::LiveCatalog;
 use crate::model::view;
-use crate::templates::{Cluster, Snapshot, Template, Usage};
+use crate::templates::{Cluster, Snapshot, Usage};
 
 /// Minimum time between two notifications of a change.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The groups. Dropping this ends their updates.
 #[derive(Default)]
-pub(super) struct Subscribers {
+pub(crate) struct Subscribers {
     groups: Vec<(Arc<Usage>, watch::Sender<()>)>,
     may_use_values: bool,
 }
 
 /// The catalog of the agent, for one group. It records what the templates use.
-pub(super) struct RecordedCluster {
+pub(crate) struct RecordedCluster {
     catalog: Arc<LiveCatalog>,
-    usage: Arc<Usage>,
+    pub(super) usage: Arc<Usage>,
     may_use_values: bool,
 }
 
 impl Subscribers {
     /// Adds a group. Returns the cluster for its renderings, and its notifications.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         catalog: &Arc<LiveCatalog>,
-        templates: &[Template],
+        may_use_values: bool,
     ) -> (RecordedCluster, watch::Receiver<()>) {
         let usage = Arc::new(Usage::default());
         let (changed, changes) = watch::channel(());
 
         self.groups.push((usage.clone(), changed));
-        let may_use_values = templates.iter().any(Template::may_use_values);
         self.may_use_values |= may_use_values;
         (RecordedCluster { catalog: catalog.clone(), usage, may_use_values }, changes)
     }
 
     /// Notifies all groups at once, and then after changes. Ends when the node leaves.
-    pub(super) async fn notify(&self, serf: &Serf, catalog: &LiveCatalog) {
+    pub(crate) async fn notify(&self, serf: &Serf, catalog: &LiveCatalog) {
         tokio::select! {
             biased;
             () = self.follow_catalog(serf, catalog) => {}
@@ -102,7 +101,7 @@ impl Subscribers {
         }
     }
 
-    fn notify_if(&self, is_concerned: impl Fn(&Usage) -> bool) {
+    pub(super) fn notify_if(&self, is_concerned: impl Fn(&Usage) -> bool) {
         for (_, changed) in self.groups.iter().filter(|(usage, _)| is_concerned(usage)) {
             changed.send_replace(());
         }

@@ -1,0 +1,13 @@
+//! What clients can ask of the agent, whichever server they reach. Each operation has its right beside its code, and runs
+//! only through [`Access::run`](super::access::Access::run).
+
+mod admin;
+pub(super) mod entrance;
+pub(super) mod error;
+mod health;
+pub(super) mod local;
+mod maintenance;
+mod queries;
+pub(super) mod services;
+pub(super) mod templates;
+pub(super) mod values;
