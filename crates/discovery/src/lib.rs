@@ -12,6 +12,7 @@
 //! | [`health`] | the states of health |
 //! | [`catalog`] | all members at one time |
 //! | [`view`] | follows the members, and keeps the catalog up to date |
+//! | [`history`] | the entries of `serf history`, and how many of them are kept |
 //! | [`selector`], [`locality`], [`outages`] | selection by tags, by site and by reachability |
 #![allow(
     missing_docs,
@@ -24,6 +25,7 @@ pub mod catalog;
 pub mod check;
 pub mod definition;
 pub mod health;
+pub mod history;
 pub mod instance;
 pub mod local;
 pub mod locality;

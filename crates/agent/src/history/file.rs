@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use serfdom::Name;
+use serfdom_discovery::history::entry::{Entry, shortened};
+use serfdom_discovery::history::queue::Queues;
 
-use super::entry::{Entry, shortened};
-use super::queue::Queues;
 use super::stored::{StoredEntry, StoredName};
 use crate::support::files::FileError;
 use crate::support::text::{logged_name, os_error};

@@ -4,15 +4,9 @@
 //! member changes. Each topic has a queue of its own: the joins of a large cluster do not replace a failure.
 //! The entries pass to the next run through a file in the data directory, or through the handover of `serf restart`.
 
-mod announcements;
 pub(crate) mod document;
-mod entry;
 mod file;
-mod flaps;
-mod queue;
 mod records;
-mod restored;
-mod sites;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -29,21 +23,22 @@ use serfdom::proto::serf::Readiness;
 use serfdom::proto::trees::CollectTree;
 use serfdom::{Condition, Member, Name, Serf, Status, TransitionObserver};
 use serfdom_client::message::HistoryResponse;
+use serfdom_discovery::history::announcements::{Announced, Comparison, compare, complete};
+use serfdom_discovery::history::entry::{
+    Change, Entry, MemberChange, Subject, Topic, shortened, shortened_error, shortened_reason,
+};
+use serfdom_discovery::history::flaps;
+pub(crate) use serfdom_discovery::history::flaps::FLAP_WINDOW;
+use serfdom_discovery::history::queue::Queues;
+use serfdom_discovery::history::restored::Restored;
+use serfdom_discovery::history::sites::Sites;
 use serfdom_discovery::service::announcement::{AnnouncedState, Announcement};
 use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::sleep_until;
 
-use self::announcements::{Announced, Comparison, compare, complete};
-use self::entry::{
-    Change, Entry, MemberChange, Subject, Topic, shortened, shortened_error, shortened_reason,
-};
 use self::file::HistoryFile;
-pub(crate) use self::flaps::FLAP_WINDOW;
-use self::queue::Queues;
 use self::records::{entry_record, state_record};
-use self::restored::Restored;
-use self::sites::Sites;
 pub(crate) use self::stored::Handover;
 pub(crate) use self::tokens::ServiceAction;
 use self::tokens::TokenRequests;
@@ -122,7 +117,7 @@ impl History {
 
         let mut entries: Vec<Entry> = earlier.entries().cloned().collect();
         entries.sort_by_key(|entry| entry.position);
-        entries.push(start);
+        entries.push(Entry { time: SystemTime::now(), ..start });
 
         let mut state = State::new(local, earlier.dropped());
         state.restored = Restored::of(&entries, &state.local);
@@ -142,7 +137,7 @@ impl History {
     /// Creates the observer that records the changes of members.
     pub(crate) fn observer(&self) -> TransitionObserver {
         let history = self.clone();
-        TransitionObserver::new(move |transition| history.record_change(&MemberChange::of(transition)))
+        TransitionObserver::new(move |transition| history.record_change(&member_change(transition)))
     }
 
     fn record_change(&self, change: &MemberChange<'_>) {
@@ -343,7 +338,7 @@ impl History {
 
     /// Sets the time of a state that began before this start. The node has only the time at which it first saw it.
     pub(crate) fn backdate(&self, member: &Member, condition: &mut Condition) {
-        if let Some(onset) = self.state().restored.onset(member, condition) {
+        if let Some(onset) = self.state().restored.onset(member, condition.is_unreachable) {
             condition.since = onset;
         }
     }
@@ -401,8 +396,10 @@ impl State {
 
     fn push(&mut self, mut entry: Entry) {
         self.position = (self.opened.elapsed().as_micros() as i64).max(self.position + 1);
-        // A stall has the position of its start.
-        entry.position = self.position - entry.duration.unwrap_or_default().as_micros() as i64;
+        // A stall counts from its start, so it precedes the changes that it has caused.
+        let (now, duration) = (SystemTime::now(), entry.duration.unwrap_or_default());
+        entry.position = self.position - duration.as_micros() as i64;
+        entry.time = now.checked_sub(duration).unwrap_or(now);
 
         if entry.subject.node == self.local {
             entry.token = self.token_requests.take(&entry);
@@ -460,5 +457,16 @@ impl State {
         } else {
             self.push(Entry { reason: reason.into(), ..Entry::new(node, Change::Drained, Topic::Drain) });
         }
+    }
+}
+
+fn member_change(transition: &serfdom::Transition) -> MemberChange<'_> {
+    let Condition { is_unreachable, cause, .. } = &transition.condition;
+    MemberChange {
+        kind: transition.kind,
+        member: &transition.member,
+        previous: transition.previous.as_ref(),
+        is_unreachable: *is_unreachable,
+        cause,
     }
 }

@@ -7,9 +7,9 @@ use serfdom::{Condition, Member, Name};
 use serfdom_client::Text;
 use serfdom_client::message::{HistoryEntry, MemberState};
 use serfdom_discovery::health::{failing_checks, is_drained};
+use serfdom_discovery::history::entry::Entry;
 
 use super::CheckErrors;
-use super::entry::Entry;
 
 pub(super) fn entry_record(entry: &Entry, errors: CheckErrors) -> HistoryEntry {
     let mut record = HistoryEntry::default();

@@ -6,9 +6,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use chrono::{DateTime, SecondsFormat, Utc};
 use serde::{Deserialize, Serialize};
 use serfdom::Name;
-
-use super::entry::{Change, Entry, Subject, Topic, shortened, shortened_reason};
-use super::queue::Queues;
+use serfdom_discovery::history::entry::{Change, Entry, Subject, Topic, shortened, shortened_reason};
+use serfdom_discovery::history::queue::Queues;
 
 /// The history that an agent passes to its successor.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 use serfdom::{Cause, MemberState, Status, TransitionKind};
+use serfdom_discovery::history::queue::{ENTRIES_MAX, SUBJECT_ENTRIES_MAX};
 use serfdom_discovery::testing::member;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
 
-use super::queue::{ENTRIES_MAX, SUBJECT_ENTRIES_MAX};
 use super::*;
 use crate::support::files::testing::Directory;
 

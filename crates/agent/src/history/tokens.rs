@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serfdom::Name;
-
-use super::entry::{Change, Entry};
+use serfdom_discovery::history::entry::{Change, Entry};
 
 /// A request that has caused no entry within this time has failed, or has changed nothing.
 const REQUEST_LIFETIME: Duration = Duration::from_secs(10);

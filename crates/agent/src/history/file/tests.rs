@@ -1,7 +1,8 @@
 //! What a start reads from `history.log`, and what the writes leave of it.
 
+use serfdom_discovery::history::entry::Change;
+
 use super::*;
-use crate::history::entry::Change;
 use crate::support::files::testing::Directory;
 
 const FORMAT_1: &str = include_str!("../../../../../compatibility/formats/history-log-1.jsonl");

@@ -5,29 +5,29 @@ use std::collections::{BTreeMap, VecDeque};
 use super::entry::{Entry, Subject, Topic};
 
 /// Maximum number of entries of one topic. An entry takes about 1.5 KiB if all its texts have their maximum length.
-pub(super) const ENTRIES_MAX: usize = 1000;
+pub const ENTRIES_MAX: usize = 1000;
 /// Maximum number of those for one member, service or check. So one that flaps cannot replace the entries of the others.
-pub(super) const SUBJECT_ENTRIES_MAX: usize = 50;
+pub const SUBJECT_ENTRIES_MAX: usize = 50;
 
 /// The queues of all topics.
 #[derive(Default)]
-pub(super) struct Queues {
+pub struct Queues {
     by_topic: BTreeMap<Topic, Queue>,
     /// The number of entries that earlier runs have dropped.
     dropped_before: u64,
 }
 
 impl Queues {
-    pub(super) fn with_dropped(dropped_before: u64) -> Self {
+    pub fn with_dropped(dropped_before: u64) -> Self {
         Self { by_topic: BTreeMap::new(), dropped_before }
     }
 
-    pub(super) fn push(&mut self, entry: Entry) {
+    pub fn push(&mut self, entry: Entry) {
         self.by_topic.entry(entry.topic).or_default().push(entry);
     }
 
     /// Adds a stored entry. One that was stored again with more details replaces its earlier version.
-    pub(super) fn restore(&mut self, entry: Entry) {
+    pub fn restore(&mut self, entry: Entry) {
         match self.latest_mut(entry.topic, &entry.subject) {
             Some(latest) if (latest.position, latest.change) == (entry.position, entry.change) => {
                 *latest = entry
@@ -37,16 +37,16 @@ impl Queues {
     }
 
     /// The entries, topic by topic.
-    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
+    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.by_topic.values().flat_map(|queue| &queue.entries)
     }
 
-    pub(super) fn latest_mut(&mut self, topic: Topic, subject: &Subject) -> Option<&mut Entry> {
+    pub fn latest_mut(&mut self, topic: Topic, subject: &Subject) -> Option<&mut Entry> {
         self.by_topic.get_mut(&topic)?.latest_mut(subject)
     }
 
     /// Returns copies of the selected entries, the oldest first, and marks them as written.
-    pub(super) fn mark_written(&mut self, is_selected: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+    pub fn mark_written(&mut self, is_selected: impl Fn(&Entry) -> bool) -> Vec<Entry> {
         let mut selected = Vec::new();
         for entry in self.by_topic.values_mut().flat_map(|queue| &mut queue.entries) {
             if is_selected(entry) {
@@ -60,7 +60,7 @@ impl Queues {
     }
 
     /// The number of entries that newer ones have replaced.
-    pub(super) fn dropped(&self) -> u64 {
+    pub fn dropped(&self) -> u64 {
         self.dropped_before.saturating_add(self.by_topic.values().map(|queue| queue.dropped).sum())
     }
 }

@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
-use serfdom::{Cause, Name, Status, TransitionKind};
+use serfdom_proto::serf::{Cause, Status, TransitionKind};
+use serfdom_proto::swim::Name;
 
 use super::entry::{Change, Entry, MemberChange, Topic, shortened};
 
@@ -14,7 +15,7 @@ const LOST_MAX: usize = 1000;
 
 /// All names are [`shortened`].
 #[derive(Default)]
-pub(super) struct Sites {
+pub struct Sites {
     /// The sites whose latest entry is a loss, each with its number of members.
     lost: BTreeMap<Name, u64>,
     /// The members that are unreachable because of their site.
@@ -27,7 +28,7 @@ pub(super) struct Sites {
 
 impl Sites {
     /// The state in which the entries of earlier runs end. `entries` has the oldest first.
-    pub(super) fn of(entries: &[Entry]) -> Self {
+    pub fn of(entries: &[Entry]) -> Self {
         let mut sites = Self::default();
         for entry in entries {
             match (entry.change, &entry.subject.site) {
@@ -40,7 +41,7 @@ impl Sites {
     }
 
     /// Follows a change of a member. Moves those of its entries that the entry of its site replaces to their own topic.
-    pub(super) fn follow(&mut self, change: &MemberChange<'_>, entries: &mut [Entry]) {
+    pub fn follow(&mut self, change: &MemberChange<'_>, entries: &mut [Entry]) {
         for entry in entries {
             if self.follow_member(entry) {
                 entry.topic = Topic::SiteMember;
@@ -83,7 +84,7 @@ impl Sites {
     }
 
     /// The entries for the changes since the last call. `local` is the name of the agent's node.
-    pub(super) fn take_entries(&mut self, local: &Name) -> Vec<Entry> {
+    pub fn take_entries(&mut self, local: &Name) -> Vec<Entry> {
         let mut entries = Vec::new();
         for (site, members) in take(&mut self.silenced) {
             if !self.lost.contains_key(&site) {

@@ -5,66 +5,66 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
-use serfdom::duration::GoDuration;
-use serfdom::proto::trees::CollectTree;
-use serfdom::{Cause, Condition, Member, Name, Status, TransitionKind};
-use serfdom_discovery::health::{failing_checks, is_drained};
-use serfdom_discovery::service::Service;
-use serfdom_discovery::service::announcement::DRAIN_REASON_MAX;
+use serfdom_proto::serf::{Cause, Member, Status, TransitionKind};
+use serfdom_proto::swim::Name;
+use serfdom_proto::text::{go_duration, lossy};
+use serfdom_proto::trees::CollectTree;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::support::text::lossy;
+use crate::health::{failing_checks, is_drained};
+use crate::service::Service;
+use crate::service::announcement::DRAIN_REASON_MAX;
 
 /// Maximum length of a stored name or error, in bytes. Each host name fits. Peers can send names of 16 KiB.
 const TEXT_MAX: usize = 256;
 
-pub(super) const RETURN_AFTER_FAILURE: &str = "returned after a failure";
-pub(super) const RETURN_AFTER_LEAVE: &str = "returned after a leave";
+pub const RETURN_AFTER_FAILURE: &str = "returned after a failure";
+pub const RETURN_AFTER_LEAVE: &str = "returned after a leave";
 /// The reason for the failure of one of Consul's checks of the node.
-pub(super) const OF_ALL_SERVICES: &str = "check of all services";
+pub const OF_ALL_SERVICES: &str = "check of all services";
 
 /// One change.
 #[derive(Clone, Debug)]
-pub(super) struct Entry {
+pub struct Entry {
     /// Orders the entries, also if the system's date is set. The history assigns it.
-    pub(super) position: i64,
-    pub(super) time: SystemTime,
-    pub(super) subject: Subject,
-    pub(super) change: Change,
-    pub(super) topic: Topic,
+    pub position: i64,
+    pub time: SystemTime,
+    pub subject: Subject,
+    pub change: Change,
+    pub topic: Topic,
     /// The word of [`Cause::as_str`], for a change of the member's state.
-    pub(super) cause: Option<Cow<'static, str>>,
-    pub(super) reporter: Option<Name>,
+    pub cause: Option<Cow<'static, str>>,
+    pub reporter: Option<Name>,
     /// A phrase for operators. Empty if the change has no known reason.
-    pub(super) reason: Cow<'static, str>,
+    pub reason: Cow<'static, str>,
     /// The name of the service whose ID is in the subject.
-    pub(super) service: Option<Name>,
+    pub service: Option<Name>,
     /// The error of a check, as its member has announced it.
-    pub(super) error: Option<String>,
+    pub error: Option<String>,
     /// The error of a check of this node, with the output of its command.
-    pub(super) local_error: Option<String>,
+    pub local_error: Option<String>,
     /// The duration of a stall.
-    pub(super) duration: Option<Duration>,
+    pub duration: Option<Duration>,
     /// The number of members that the loss of a site has made unreachable.
-    pub(super) members: Option<u64>,
+    pub members: Option<u64>,
     /// The name of the token whose request has changed a service of this node.
-    pub(super) token: Option<String>,
+    pub token: Option<String>,
     /// Whether the writer of the file has received the entry as it is now.
-    pub(super) is_written: bool,
+    pub is_written: bool,
 }
 
 /// What has changed: a member, one of its services, a check of either, or a site. All names are [`shortened`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Subject {
-    pub(super) node: Name,
-    pub(super) service_id: Option<Name>,
-    pub(super) check: Option<Name>,
-    pub(super) site: Option<Name>,
+pub struct Subject {
+    pub node: Name,
+    pub service_id: Option<Name>,
+    pub check: Option<Name>,
+    pub site: Option<Name>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Change {
+pub enum Change {
     Joined,
     Restarted,
     Unreachable,
@@ -93,7 +93,7 @@ pub(super) enum Change {
 /// The entries that share a limit. An entry replaces only those of its own topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Topic {
+pub enum Topic {
     /// Joins, leaves and removals without a failure.
     Membership,
     /// Failures, and how they end. So a failure is never listed without the return that has followed it.
@@ -114,29 +114,18 @@ pub(super) enum Topic {
     SiteMember,
 }
 
-/// The parts of a [`serfdom::Transition`], which tests cannot create.
-pub(super) struct MemberChange<'a> {
-    pub(super) kind: TransitionKind,
-    pub(super) member: &'a Member,
-    pub(super) previous: Option<&'a Member>,
-    pub(super) is_unreachable: bool,
-    pub(super) cause: &'a Cause,
+/// A change of a member, as the node reports it.
+pub struct MemberChange<'a> {
+    pub kind: TransitionKind,
+    pub member: &'a Member,
+    pub previous: Option<&'a Member>,
+    pub is_unreachable: bool,
+    pub cause: &'a Cause,
 }
 
-impl<'a> MemberChange<'a> {
-    pub(super) fn of(transition: &'a serfdom::Transition) -> Self {
-        let Condition { is_unreachable, cause, .. } = &transition.condition;
-        Self {
-            kind: transition.kind,
-            member: &transition.member,
-            previous: transition.previous.as_ref(),
-            is_unreachable: *is_unreachable,
-            cause,
-        }
-    }
-
+impl MemberChange<'_> {
     /// The entries for the member's state, its checks and its drain, in this order.
-    pub(super) fn entries(&self) -> Vec<Entry> {
+    pub fn entries(&self) -> Vec<Entry> {
         let change = self.state_change();
 
         let mut entries = Vec::from_iter(change.map(|change| self.state_entry(change)));
@@ -233,17 +222,17 @@ impl<'a> MemberChange<'a> {
 
 impl Subject {
     /// The member itself.
-    pub(super) fn of(node: &Name) -> Self {
+    pub fn of(node: &Name) -> Self {
         Self { node: shortened(node), service_id: None, check: None, site: None }
     }
 }
 
 impl Entry {
-    /// An entry of this moment, without details.
-    pub(super) fn new(node: &Name, change: Change, topic: Topic) -> Self {
+    /// An entry without details. It gets its position and its time when it is recorded.
+    pub fn new(node: &Name, change: Change, topic: Topic) -> Self {
         Self {
             position: 0,
-            time: SystemTime::now(),
+            time: SystemTime::UNIX_EPOCH,
             subject: Subject::of(node),
             change,
             topic,
@@ -261,7 +250,7 @@ impl Entry {
     }
 
     /// The start of this agent.
-    pub(super) fn of_start(node: &Name) -> Self {
+    pub fn of_start(node: &Name) -> Self {
         Self {
             cause: Some(Cause::Joined.as_str().into()),
             reason: "this agent started".into(),
@@ -270,7 +259,7 @@ impl Entry {
     }
 
     /// The start of this agent by `serf restart`.
-    pub(super) fn of_restart(node: &Name) -> Self {
+    pub fn of_restart(node: &Name) -> Self {
         Self {
             reason: "this agent, without a leave".into(),
             ..Self::new(node, Change::Restarted, Topic::Membership)
@@ -278,7 +267,7 @@ impl Entry {
     }
 
     /// The return of a member that was unreachable before a restart.
-    pub(super) fn of_answer(node: &Name) -> Self {
+    pub fn of_answer(node: &Name) -> Self {
         Self {
             cause: Some(Cause::Answered.as_str().into()),
             reason: Cause::Answered.to_string().into(),
@@ -287,7 +276,7 @@ impl Entry {
     }
 
     /// The removal of a member by a key rotation. It may end a failure, so it has that topic.
-    pub(super) fn of_exclusion(node: &Name) -> Self {
+    pub fn of_exclusion(node: &Name) -> Self {
         Self {
             cause: Some(Cause::Forced.as_str().into()),
             reason: "it has no valid key".into(),
@@ -295,44 +284,42 @@ impl Entry {
         }
     }
 
-    /// A change of a service at this moment, without details.
-    pub(super) fn of_service(node: &Name, service: &Service, change: Change, topic: Topic) -> Self {
+    /// A change of a service, without details.
+    pub fn of_service(node: &Name, service: &Service, change: Change, topic: Topic) -> Self {
         let mut entry = Self::new(node, change, topic);
         entry.subject.service_id = Some(service.id.as_str().into());
         entry.service = Some(service.name.as_str().into());
         entry
     }
 
-    /// A stall that has just ended. It has the time of its start, so it precedes the changes that it has caused.
-    pub(super) fn of_stall(node: &Name, duration: Duration) -> Self {
-        let now = Self::new(node, Change::Stalled, Topic::Stall);
-        let shown = GoDuration::from(Duration::from_millis(duration.as_millis() as u64));
+    /// A stall that has just ended.
+    pub fn of_stall(node: &Name, duration: Duration) -> Self {
+        let shown = go_duration(Duration::from_millis(duration.as_millis() as u64));
         Self {
-            time: now.time.checked_sub(duration).unwrap_or(now.time),
             reason: format!("did not run for at least {shown}").into(),
             duration: Some(duration),
-            ..now
+            ..Self::new(node, Change::Stalled, Topic::Stall)
         }
     }
 }
 
 impl Change {
     /// Whether it changes the status or the reachability of a member.
-    pub(super) fn is_of_state(self) -> bool {
+    pub fn is_of_state(self) -> bool {
         self.is_live() || self == Self::Failed || self.ends_services()
     }
 
     /// Whether it is a change of the state after which the member has the status `alive`.
-    pub(super) fn is_live(self) -> bool {
+    pub fn is_live(self) -> bool {
         matches!(self, Self::Joined | Self::Unreachable | Self::Reachable | Self::Flapping)
     }
 
     /// Whether the member has left, and so has no services.
-    pub(super) fn ends_services(self) -> bool {
+    pub fn ends_services(self) -> bool {
         matches!(self, Self::Left | Self::ForcedOut | Self::Removed | Self::Excluded)
     }
 
-    pub(super) fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Joined => "joined",
             Self::Restarted => "restarted",
@@ -362,7 +349,7 @@ impl Change {
 }
 
 /// Limits a name to [`TEXT_MAX`] bytes. A longer one ends with its hash, so different names stay different.
-pub(super) fn shortened(name: &Name) -> Name {
+pub fn shortened(name: &Name) -> Name {
     let bytes = name.as_bytes();
     if bytes.len() <= TEXT_MAX {
         return name.clone();
@@ -375,7 +362,7 @@ pub(super) fn shortened(name: &Name) -> Name {
 }
 
 /// Limits the reason of a drain, or a stored text, to [`DRAIN_REASON_MAX`] bytes.
-pub(super) fn shortened_reason(reason: &str) -> String {
+pub fn shortened_reason(reason: &str) -> String {
     if reason.len() <= DRAIN_REASON_MAX {
         return reason.to_owned();
     }
@@ -383,7 +370,7 @@ pub(super) fn shortened_reason(reason: &str) -> String {
 }
 
 /// Cuts the error of a check after [`TEXT_MAX`] bytes.
-pub(super) fn shortened_error(error: &str) -> String {
+pub fn shortened_error(error: &str) -> String {
     let kept = &error[..error.floor_char_boundary(TEXT_MAX)];
     if kept.len() < error.len() { format!("{kept}...") } else { kept.to_owned() }
 }

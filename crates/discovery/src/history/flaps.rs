@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use serfdom::Name;
+use serfdom_proto::swim::Name;
 
 use super::entry::{Change, Entry, Subject};
 
 /// How long an outage counts.
-pub(crate) const FLAP_WINDOW: Duration = Duration::from_secs(5 * 60);
+pub const FLAP_WINDOW: Duration = Duration::from_secs(5 * 60);
 /// A member with this many outages flaps. So does one whose return the node has delayed.
 const OUTAGES_MIN: usize = 3;
 
@@ -20,7 +20,7 @@ struct Tally {
 }
 
 /// The members that flap, each with its number of outages. The entries are in their order, the oldest first.
-pub(super) fn flapping(entries: &[Entry], now: SystemTime) -> Vec<(Name, usize)> {
+pub fn flapping(entries: &[Entry], now: SystemTime) -> Vec<(Name, usize)> {
     // The queues have a tree of this type, so it adds no code.
     let mut positions = BTreeMap::<Subject, usize>::new();
     let mut tallies = Vec::new();

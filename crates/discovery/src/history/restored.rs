@@ -7,19 +7,20 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use serfdom::proto::trees::CollectTree;
-use serfdom::{Condition, Member, Name, Status};
+use serfdom_proto::serf::{Member, Status};
+use serfdom_proto::swim::Name;
+use serfdom_proto::trees::CollectTree;
 
 use super::entry::{
     Change, Entry, MemberChange, OF_ALL_SERVICES, RETURN_AFTER_FAILURE, RETURN_AFTER_LEAVE, Topic, shortened,
 };
 
 /// The services of one member, by ID.
-pub(super) type RestoredServices = BTreeMap<Name, RestoredService>;
+pub type RestoredServices = BTreeMap<Name, RestoredService>;
 
 /// All names are [`shortened`].
 #[derive(Default)]
-pub(super) struct Restored {
+pub struct Restored {
     /// The members that the node has not reported yet.
     members: BTreeMap<Name, RestoredMember>,
     /// The services that the states of their members have not had yet.
@@ -37,18 +38,18 @@ struct RestoredMember {
 }
 
 #[derive(Default)]
-pub(super) struct RestoredService {
-    pub(super) name: Option<Name>,
+pub struct RestoredService {
+    pub name: Option<Name>,
     /// The reason of its registration. `None` if the limits have dropped that entry.
-    pub(super) endpoint: Option<Cow<'static, str>>,
-    pub(super) failing: BTreeSet<Name>,
+    pub endpoint: Option<Cow<'static, str>>,
+    pub failing: BTreeSet<Name>,
     /// `None` unless it is drained.
-    pub(super) drain_reason: Option<String>,
+    pub drain_reason: Option<String>,
 }
 
 impl Restored {
     /// `entries` has the oldest first.
-    pub(super) fn of(entries: &[Entry], local: &Name) -> Self {
+    pub fn of(entries: &[Entry], local: &Name) -> Self {
         let local = shortened(local);
 
         let mut restored = Self::default();
@@ -107,7 +108,7 @@ impl Restored {
     }
 
     /// The entries for a change of a member. For its first change, those that the earlier runs lack.
-    pub(super) fn new_entries(&mut self, change: &MemberChange<'_>) -> Vec<Entry> {
+    pub fn new_entries(&mut self, change: &MemberChange<'_>) -> Vec<Entry> {
         let mut entries = change.entries();
         let node = &change.member.name;
         let Some(mut member) = self.members.remove(&shortened(node)) else { return entries };
@@ -133,19 +134,19 @@ impl Restored {
     }
 
     /// Removes the services of a member, for the comparison with its state.
-    pub(super) fn take_services(&mut self, node: &Name) -> RestoredServices {
+    pub fn take_services(&mut self, node: &Name) -> RestoredServices {
         self.services.remove(&shortened(node)).unwrap_or_default()
     }
 
     /// Puts back the services that the state of a member lacks. They may still arrive.
-    pub(super) fn keep_services(&mut self, node: &Name, services: RestoredServices) {
+    pub fn keep_services(&mut self, node: &Name, services: RestoredServices) {
         if !services.is_empty() {
             self.services.insert(shortened(node), services);
         }
     }
 
     /// Removes the services of a member that have not arrived, and returns their entries.
-    pub(super) fn deregistrations(&mut self, node: &Name) -> Vec<Entry> {
+    pub fn deregistrations(&mut self, node: &Name) -> Vec<Entry> {
         let mut entries = Vec::new();
         for (id, service) in self.take_services(node) {
             let mut entry = Entry::new(node, Change::ServiceDeregistered, Topic::Service);
@@ -156,12 +157,12 @@ impl Restored {
         entries
     }
 
-    pub(super) fn has_services(&self, node: &Name) -> bool {
+    pub fn has_services(&self, node: &Name) -> bool {
         self.services.contains_key(&shortened(node))
     }
 
     /// The entries for the live members of the last run that a complete member list lacks.
-    pub(super) fn removals(&mut self, listed: &[Member]) -> Vec<Entry> {
+    pub fn removals(&mut self, listed: &[Member]) -> Vec<Entry> {
         let listed: BTreeSet<Name> = listed.iter().map(|member| shortened(&member.name)).collect_tree();
 
         let mut entries = Vec::new();
@@ -177,7 +178,7 @@ impl Restored {
     }
 
     /// Drops what a new entry outdates.
-    pub(super) fn outdate(&mut self, entry: &Entry) {
+    pub fn outdate(&mut self, entry: &Entry) {
         if entry.change.is_of_state() {
             self.onsets.remove(&entry.subject.node);
         }
@@ -187,12 +188,12 @@ impl Restored {
     }
 
     /// When an earlier run has seen the member enter the state that it still has.
-    pub(super) fn onset(&self, member: &Member, condition: &Condition) -> Option<SystemTime> {
+    pub fn onset(&self, member: &Member, is_unreachable: bool) -> Option<SystemTime> {
         let &(change, time) = self.onsets.get(&shortened(&member.name))?;
 
         let is_current = match change {
-            Change::Joined | Change::Reachable => member.status == Status::Alive && !condition.is_unreachable,
-            Change::Unreachable | Change::Flapping => condition.is_unreachable,
+            Change::Joined | Change::Reachable => member.status == Status::Alive && !is_unreachable,
+            Change::Unreachable | Change::Flapping => is_unreachable,
             Change::Failed => member.status == Status::Failed,
             _ => member.status == Status::Left,
         };

@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use compact_str::CompactString;
-use serfdom::Name;
-use serfdom::proto::trees::CollectTree;
-use serfdom_discovery::service::announcement::{AnnouncedState, Announcement};
-use serfdom_discovery::service::{CheckResult, Service};
+use serfdom_proto::swim::Name;
+use serfdom_proto::trees::CollectTree;
 
 use super::entry::{Change, Entry, OF_ALL_SERVICES, Topic, shortened, shortened_error, shortened_reason};
 use super::restored::RestoredServices;
+use crate::service::announcement::{AnnouncedState, Announcement};
+use crate::service::{CheckResult, Service};
 
 /// The last state of a member that has announced something.
 #[derive(Clone, Default)]
-pub(super) struct Announced {
+pub struct Announced {
     state: AnnouncedState,
     /// The checks whose latest entry is a failure. `state` lacks that while a check waits for its first result.
     failing: BTreeSet<CheckKey>,
@@ -27,29 +27,29 @@ struct CheckKey {
 }
 
 /// The result of [`compare`].
-pub(super) struct Comparison {
-    pub(super) entries: Vec<Entry>,
+pub struct Comparison {
+    pub entries: Vec<Entry>,
     /// It lacks the services.
-    pub(super) announcement: Announcement,
+    pub announcement: Announcement,
     /// The argument for the next comparison.
-    pub(super) announced: Announced,
+    pub announced: Announced,
 }
 
 impl Announced {
     /// The checks of the node, and the reason of its drain.
-    pub(super) fn of_node(&self) -> Announcement {
+    pub fn of_node(&self) -> Announcement {
         self.state.decode_node()
     }
 
     /// The argument for [`compare`]. It takes the failing checks along, which may be many.
-    pub(super) fn take(&mut self) -> Self {
+    pub fn take(&mut self) -> Self {
         Self { state: self.state.clone(), failing: mem::take(&mut self.failing) }
     }
 }
 
 /// Compares the state of a member with its previous one. It reads only the services that have changed. `restored` has
 /// the services of the member that only an earlier run has seen. Those that the state has are removed from it.
-pub(super) fn compare(
+pub fn compare(
     node: &Name,
     previous: Option<Announced>,
     restored: &mut RestoredServices,
@@ -195,7 +195,7 @@ fn error_of(check: &CheckResult) -> Option<String> {
 }
 
 /// Adds what a member announces to the entry for a change of its tags: the error of a check, or the reason of a drain.
-pub(super) fn complete(entry: &mut Entry, announcement: &Announcement) {
+pub fn complete(entry: &mut Entry, announcement: &Announcement) {
     match (entry.change, &entry.subject.check) {
         (Change::CheckFailing, Some(name)) if entry.error.is_none() => {
             let has_name = |check: &&CheckResult| check.name.as_bytes() == name.as_bytes();
