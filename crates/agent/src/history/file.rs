@@ -6,9 +6,9 @@
 #[cfg(test)]
 mod tests;
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
-use std::path::{Path, PathBuf};
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use serfdom::Name;
@@ -17,6 +17,7 @@ use serfdom_discovery::history::queue::Queues;
 
 use super::stored::{StoredEntry, StoredName};
 use crate::support::files::FileError;
+use crate::support::journal::{Durability, Journal, push_line};
 use crate::support::text::{logged_name, os_error};
 
 const FILE_NAME: &str = "history.log";
@@ -24,9 +25,6 @@ const FILE_NAME: &str = "history.log";
 const FORMAT: u32 = 1;
 /// Maximum length of a line, in bytes. The longest entry fits, also if JSON escapes each of its bytes.
 const LINE_MAX: u64 = 32 << 10;
-/// The file is rewritten when it has this many times its length after the last rewrite, and [`REWRITE_MIN`] bytes.
-const REWRITE_FACTOR: u64 = 4;
-const REWRITE_MIN: u64 = 256 << 10;
 
 #[derive(Deserialize, Serialize)]
 struct Header {
@@ -63,19 +61,12 @@ impl Unusable {
 }
 
 pub(super) struct HistoryFile {
-    path: PathBuf,
+    journal: Journal,
     node: Name,
     /// Present until the file that the start has found is renamed. It is not overwritten before.
     unusable: Option<Unusable>,
-    /// `None` until the first write, and after a failed one.
-    lengths: Option<Lengths>,
-}
-
-/// The lengths of the file as this process has written it, in bytes.
-#[derive(Clone, Copy)]
-struct Lengths {
+    /// The length after the last rewrite, in bytes.
     rewritten: u64,
-    current: u64,
 }
 
 impl HistoryFile {
@@ -85,54 +76,42 @@ impl HistoryFile {
 
         let mut queues = Queues::default();
         let unusable = read(&path, &node, &mut queues).err();
-        (Self { path, node, unusable, lengths: None }, queues)
+        (Self { journal: Journal::new(path), node, unusable, rewritten: 0 }, queues)
     }
 
     /// Whether the next write can be an [append](Self::append). Not if another program has changed the file.
     pub(super) fn takes_lines(&self) -> bool {
-        let Some(Lengths { rewritten, current }) = self.lengths else { return false };
-        current <= (REWRITE_FACTOR * rewritten).max(REWRITE_MIN)
-            && fs::metadata(&self.path).is_ok_and(|metadata| metadata.len() == current)
+        self.journal.takes_lines(self.rewritten)
     }
 
     /// Adds lines. It does not wait until they are on the disk.
     pub(super) fn append(&mut self, entries: &[Entry]) -> Result<(), FileError> {
-        let lengths = self.lengths.take();
-
         let mut lines = Vec::new();
         push_entries(&mut lines, entries);
-        let file = OpenOptions::new().append(true).open(&self.path);
-        file.and_then(|mut file| file.write_all(&lines)).map_err(FileError::of("write", &self.path))?;
-
-        self.lengths = lengths.map(|old| Lengths { current: old.current + lines.len() as u64, ..old });
-        Ok(())
+        self.journal.append(&lines, Durability::Cached)
     }
 
     /// Replaces all lines. After an error, the file has its former content.
     pub(super) fn rewrite(&mut self, entries: &[Entry], dropped: u64) -> Result<(), FileError> {
-        self.lengths = None;
         self.set_aside_if_unusable()?;
 
         let mut lines = Vec::new();
         push_line(&mut lines, &Header { format: FORMAT, node: Some(StoredName::of(&self.node)), dropped });
         push_entries(&mut lines, entries);
-        serfdom::files::replace(&self.path, &lines).map_err(FileError::of("write", &self.path))?;
-
-        let length = lines.len() as u64;
-        self.lengths = Some(Lengths { rewritten: length, current: length });
-        Ok(())
+        self.rewritten = lines.len() as u64;
+        self.journal.replace(&lines)
     }
 
     fn set_aside_if_unusable(&mut self) -> Result<(), FileError> {
         let Some(reason) = &self.unusable else { return Ok(()) };
 
-        match serfdom::files::set_aside(&self.path, reason.label()) {
+        match serfdom::files::set_aside(self.journal.path(), reason.label()) {
             Ok(kept) => {
-                log::warn!(target: "agent", "{} {reason}; kept it as {}", self.path.display(), kept.display());
+                log::warn!(target: "agent", "{} {reason}; kept it as {}", self.journal.path().display(), kept.display());
             }
             // The operator has moved it, or the directory is no directory.
-            Err(_) if fs::symlink_metadata(&self.path).is_err() => {}
-            Err(error) => return Err(FileError::of("rename", &self.path)(error)),
+            Err(_) if fs::symlink_metadata(self.journal.path()).is_err() => {}
+            Err(error) => return Err(FileError::of("rename", self.journal.path())(error)),
         }
         self.unusable = None;
         Ok(())
@@ -143,11 +122,6 @@ fn push_entries(lines: &mut Vec<u8>, entries: &[Entry]) {
     for entry in entries {
         push_line(lines, &StoredEntry::of(entry));
     }
-}
-
-fn push_line(lines: &mut Vec<u8>, value: &impl Serialize) {
-    serde_json::to_writer(&mut *lines, value).expect("all keys are strings, and the output is in memory");
-    lines.push(b'\n');
 }
 
 /// Adds the intact lines to `queues`, whose limits bound the memory for a file of any size.

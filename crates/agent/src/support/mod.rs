@@ -3,6 +3,7 @@
 pub(crate) mod exposure;
 pub(crate) mod files;
 pub(crate) mod hints;
+pub(crate) mod journal;
 pub(crate) mod json;
 pub(crate) mod kept_sockets;
 pub(crate) mod logging;

@@ -7,11 +7,9 @@
 #[cfg(test)]
 mod tests;
 
-use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use serde::Serialize;
 use serfdom::text::decode;
 use serfdom_discovery::names::stable_hash;
 
@@ -19,34 +17,24 @@ use super::error::ReadError;
 use super::stored::{FileState, Header};
 use super::unused::UnusedFile;
 use crate::support::files::{self, FileError};
+use crate::support::journal::{Durability, Journal, length_of, push_line};
 
 const DOCUMENT_NAME: &str = "services.json";
 const LOG_NAME: &str = "services.log";
 /// A document of up to one block is written whole, without a log.
 const WHOLE_MAX: u64 = 4 << 10;
-/// The log is merged into the document when it has this many times its length, and [`MERGED_MIN`] bytes.
-const MERGED_FACTOR: u64 = 4;
-const MERGED_MIN: u64 = 256 << 10;
 
 /// The two files, and what they have together.
 pub(super) struct ServiceFiles {
     document: PathBuf,
-    log: PathBuf,
+    log: Journal,
     stored: FileState,
-    /// `None` until the first write, and after a failed one.
-    lengths: Option<Lengths>,
+    /// The length of the document. `None` until the first write, and after a failed one.
+    length: Option<u64>,
     /// The hash of the document that this process has written.
     hash: u64,
     /// Whether the document may differ from `stored`.
     is_outdated: bool,
-}
-
-/// The bytes that this process has written to each file.
-#[derive(Clone, Copy)]
-struct Lengths {
-    document: u64,
-    /// 0 without a log.
-    log: u64,
 }
 
 /// The readable content of both files.
@@ -92,9 +80,9 @@ impl ServiceFiles {
         }
         Ok(Self {
             document,
-            log,
+            log: Journal::new(log),
             stored: content.stored,
-            lengths: None,
+            length: None,
             hash: 0,
             is_outdated: content.has_log,
         })
@@ -106,16 +94,19 @@ impl ServiceFiles {
 
     /// Stores a change. After an error, the next write removes whatever the files have of it.
     pub(super) fn write(&mut self, mut change: FileState) -> Result<(), FileError> {
-        if !self.stored.reduce(&mut change) && (self.lengths.is_some() || !self.is_outdated) {
+        if !self.stored.reduce(&mut change) && (self.length.is_some() || !self.is_outdated) {
             return Ok(());
         }
         self.is_outdated = true;
 
-        if let Some(lengths) = self.lengths.take()
-            && self.takes_line(lengths)
+        // Another program may have removed or changed a file.
+        if let Some(length) = self.length.take()
+            && length > WHOLE_MAX
+            && length == length_of(&self.document)
+            && self.log.takes_lines(length)
         {
-            let log = self.append(lengths.log, &change).map_err(FileError::of("write", &self.log))?;
-            self.lengths = Some(Lengths { log, ..lengths });
+            self.append(&change)?;
+            self.length = Some(length);
             self.stored.apply(change);
             return Ok(());
         }
@@ -129,38 +120,29 @@ impl ServiceFiles {
         if !self.is_outdated {
             return Ok(());
         }
-        self.lengths = None;
+        self.length = None;
 
         let replace = |text: String| serfdom::files::replace(&self.document, text.as_bytes()).map(|()| text);
         let text = self.stored.encode().map_err(io::Error::from).and_then(replace);
         let text = text.map_err(FileError::of("write", &self.document))?;
         // A log that survives a power failure could undo the last change.
-        serfdom::files::remove(&self.log).map_err(FileError::of("remove", &self.log))?;
+        self.log.remove()?;
 
-        self.lengths = Some(Lengths { document: text.len() as u64, log: 0 });
+        self.length = Some(text.len() as u64);
         self.hash = hash(&text);
         self.is_outdated = false;
         Ok(())
     }
 
-    /// Whether the next change belongs into the log. Not if another program has removed or changed a file.
-    fn takes_line(&self, Lengths { document, log }: Lengths) -> bool {
-        let length = |path| fs::metadata(path).map_or(0, |metadata| metadata.len());
-        document > WHOLE_MAX
-            && log <= (MERGED_FACTOR * document).max(MERGED_MIN)
-            && (length(&self.document), length(&self.log)) == (document, log)
-    }
-
-    /// Returns the new length of the log.
-    fn append(&self, length: u64, change: &FileState) -> io::Result<u64> {
-        let mut lines = line(change)?;
-        if length == 0 {
-            lines.splice(..0, line(&Header::following(self.hash))?);
-            serfdom::files::replace(&self.log, &lines)?;
-        } else {
-            serfdom::files::append(&self.log, &lines)?;
+    fn append(&mut self, change: &FileState) -> Result<(), FileError> {
+        let mut lines = Vec::new();
+        let is_first = self.log.is_removed();
+        if is_first {
+            push_line(&mut lines, &Header::following(self.hash));
         }
-        Ok(length + lines.len() as u64)
+        push_line(&mut lines, change);
+
+        if is_first { self.log.replace(&lines) } else { self.log.append(&lines, Durability::Synced) }
     }
 }
 
@@ -185,12 +167,6 @@ pub(crate) fn rollback_notes(data_dir: &Path) -> Vec<String> {
 fn hash(document: &str) -> u64 {
     let bytes: Vec<u8> = document.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
     stable_hash(&[&bytes])
-}
-
-fn line(value: &impl Serialize) -> io::Result<Vec<u8>> {
-    let mut line = serde_json::to_vec(value)?;
-    line.push(b'\n');
-    Ok(line)
 }
 
 fn read(document: &Path, log: &Path) -> Result<Content, ReadError> {

@@ -4,6 +4,7 @@ use serfdom_discovery::history::entry::Change;
 
 use super::*;
 use crate::support::files::testing::Directory;
+use crate::support::journal::FULL_MIN;
 
 const FORMAT_1: &str = include_str!("../../../../../compatibility/formats/history-log-1.jsonl");
 /// Its lines, without the header and a line that a later one replaces.
@@ -106,8 +107,8 @@ fn long_or_changed_file_takes_no_more_lines() {
     while file.takes_lines() {
         file.append(&entries).expect("written");
     }
-    let length = fs::metadata(&file.path).expect("it exists").len();
-    assert!((REWRITE_MIN..2 * REWRITE_MIN).contains(&length), "{length}");
+    let length = fs::metadata(file.journal.path()).expect("it exists").len();
+    assert!((FULL_MIN..2 * FULL_MIN).contains(&length), "{length}");
     assert_eq!(open(&directory).1[0].change, Change::Joined);
 
     file.rewrite(&[], 0).expect("written");
@@ -121,9 +122,9 @@ fn failed_append_is_followed_by_a_rewrite() {
     let (mut file, _) = open(&directory);
     file.rewrite(&[], 0).expect("written");
 
-    fs::remove_file(&file.path).expect("removed");
+    fs::remove_file(file.journal.path()).expect("removed");
     assert!(file.append(&[]).is_err());
-    assert!(file.lengths.is_none());
+    assert!(!file.takes_lines());
 }
 
 #[cfg(unix)]
@@ -134,5 +135,5 @@ fn only_the_owner_can_read_the_file() {
     let directory = Directory::new();
     let (mut file, _) = open(&directory);
     file.rewrite(&[], 0).expect("written");
-    assert_eq!(fs::metadata(&file.path).expect("it exists").permissions().mode() & 0o777, 0o600);
+    assert_eq!(fs::metadata(file.journal.path()).expect("it exists").permissions().mode() & 0o777, 0o600);
 }

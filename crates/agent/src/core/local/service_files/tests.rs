@@ -1,5 +1,7 @@
 //! The two files after crashes, damage, and changes by other programs.
 
+use std::fs;
+
 use serde_json::json;
 
 use super::*;
@@ -7,6 +9,7 @@ use crate::config::service::Written;
 use crate::core::local::stored::FileService;
 use crate::core::local::testing::settings;
 use crate::support::files::testing::Directory;
+use crate::support::journal::FULL_MIN;
 
 fn open(directory: &Directory) -> (ServiceFiles, usize) {
     let mut unused = Vec::new();
@@ -49,7 +52,7 @@ fn few_services_need_no_log() {
     for name in ["a", "b"] {
         files.write(change([name], 80)).expect("written");
     }
-    assert_eq!((names(&open(&directory).0), files.log.exists()), ("ab".into(), false));
+    assert_eq!((names(&open(&directory).0), files.log.path().exists()), ("ab".into(), false));
 }
 
 #[test]
@@ -59,9 +62,9 @@ fn change_leaves_the_document_alone_until_the_log_is_long() {
     let document = fs::read(&files.document).expect("written");
 
     let mut port = 80;
-    while files.log.exists() {
+    while files.log.path().exists() {
         assert_eq!(fs::read(&files.document).expect("kept"), document);
-        assert!(fs::metadata(&files.log).expect("it exists").len() < 2 * MERGED_MIN);
+        assert!(fs::metadata(files.log.path()).expect("it exists").len() < 2 * FULL_MIN);
         port += 1;
         files.write(change(0..50, port)).expect("written");
     }
@@ -74,8 +77,8 @@ fn change_leaves_the_document_alone_until_the_log_is_long() {
 fn crash_at_any_byte_of_the_last_line_loses_only_that() {
     let directory = Directory::new();
     let files = with_log(&directory);
-    let log = fs::read(&files.log).expect("written");
-    let last = line(&change(["c"], 80)).expect("JSON").len();
+    let log = fs::read(files.log.path()).expect("written");
+    let last = serde_json::to_vec(&change(["c"], 80)).expect("JSON").len() + 1;
 
     for missing in 0..=last {
         directory.write(LOG_NAME, &log[..log.len() - missing]);
@@ -91,11 +94,11 @@ fn log_of_an_earlier_document_is_not_used() {
     files
         .write(FileState { services: [("b".into(), FileService::default())].into(), ..FileState::default() })
         .expect("written");
-    let log = fs::read(&files.log).expect("written");
+    let log = fs::read(files.log.path()).expect("written");
 
     files.merge().expect("written");
     files.write(change(["a"], 81)).and_then(|()| files.merge()).expect("written");
-    assert!(!files.log.exists());
+    assert!(!files.log.path().exists());
     directory.write(LOG_NAME, &log);
 
     let (opened, unused) = open(&directory);
@@ -118,7 +121,7 @@ fn log_is_used_beside_a_document_that_is_saved_again_or_damaged() {
 #[test]
 fn damaged_log_keeps_its_name_until_it_is_merged() {
     let directory = Directory::new();
-    let log = fs::read_to_string(with_log(&directory).log).expect("written");
+    let log = fs::read_to_string(with_log(&directory).log.path()).expect("written");
     directory.write(LOG_NAME, &(log + "\0"));
 
     let mut unused = Vec::new();
@@ -132,7 +135,7 @@ fn damaged_log_keeps_its_name_until_it_is_merged() {
 #[test]
 fn damage_is_reported_and_costs_only_its_lines() {
     let directory = Directory::new();
-    let log = fs::read_to_string(with_log(&directory).log).expect("written");
+    let log = fs::read_to_string(with_log(&directory).log.path()).expect("written");
 
     for (content, wanted, error) in [
         (format!("\u{feff}{}\r\n", log.replace('\n', "\r\n")), "abc", ""),
@@ -170,11 +173,11 @@ fn file_that_another_program_removes_is_written_again() {
 fn failed_write_leaves_nothing_of_its_change() {
     let directory = Directory::new();
     let mut files = with_log(&directory);
-    fs::remove_file(&files.log).expect("it exists");
-    fs::create_dir(&files.log).expect("the name is free");
+    fs::remove_file(files.log.path()).expect("it exists");
+    fs::create_dir(files.log.path()).expect("the name is free");
 
     files.write(change(["rejected"], 80)).expect_err("the log is a directory");
-    fs::remove_dir(&files.log).expect("it is empty");
+    fs::remove_dir(files.log.path()).expect("it is empty");
     files.merge().expect("written");
 
     assert_eq!(names(&open(&directory).0), "abc");
