@@ -123,7 +123,7 @@ fn item_finding(item: &HealthItem, place: &str) -> Finding {
 
     let (code, mut problem, remedy) = match (&item.service, item.status()) {
         (None, Some(Failing)) => {
-            ("check-failing", format!("Its check '{check}' fails, so it is out of service."), repair)
+            ("check-failing", format!("Its check '{check}' fails, so its services get no traffic."), repair)
         }
         (Some(service), Some(Failing)) => {
             ("service-failing", format!("The check '{check}' of its service '{service}' fails."), repair)
