@@ -34,12 +34,14 @@ const NO_CALLS: &str = "can receive a key only through gossip, where an excluded
     Serfdom 48e933f, an embedded node, or tags of more than 509 bytes); upgrade it, or block the excluded machines in \
     the firewall of every member, remove them with `serf force-leave -prune`, and run `serf keys -rotate`";
 
-/// Why a member with a valid invitation cannot fetch a key that it has missed.
+/// Why a member with a valid invitation cannot fetch a key that it has missed, and the remedy.
 #[derive(Clone, Copy, PartialEq, derive_more::Display)]
 enum Obstacle {
-    #[display("Serfdom 0.2.0 cannot fetch a key")]
+    #[display("Serfdom 0.2.0 cannot fetch a key; {REMOVAL_REMEDY}")]
     OldRelease,
-    #[display("it shares the invitation of an excluded member")]
+    #[display(
+        "the invitation of an excluded member covers its name; give it a new invitation and {ABSENT_REMEDY}"
+    )]
     ExcludedInvitation,
 }
 
@@ -231,10 +233,9 @@ impl<'a> Plan<'a> {
 
         // Only a revocation is urgent enough to lock a member out.
         match self.obstacle(name).filter(|_| !self.options.is_direct) {
-            Some(obstacle) => faults.add(
-                name,
-                format_args!("has failed, and would be locked out, because {obstacle}; {REMOVAL_REMEDY}"),
-            ),
+            Some(obstacle) => {
+                faults.add(name, format_args!("has failed, and would be locked out, because {obstacle}"))
+            }
             None => _ = self.absent.insert(name.clone()),
         }
     }
