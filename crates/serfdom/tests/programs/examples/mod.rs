@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Returns the command of an example. `cargo test -p serfdom` builds the examples, but `cargo test --test
-/// serfdom` does not.
+/// programs` does not.
 fn example(name: &str) -> Command {
     let this = std::env::current_exe().expect("the path of this test");
     let target =
