@@ -69,7 +69,7 @@ impl Subscribers {
                 return;
             }
 
-            self.notify_if(|usage| usage.differs_in(&known, &current));
+            self.notify_if(|usage| usage.is_outdated(&known, &current));
             known = current;
         }
     }

@@ -12,9 +12,6 @@ use super::subscribers::{RecordedCluster, Subscribers};
 use crate::templates::query::{Answer, Head, Needs, Question};
 use crate::templates::{Cluster, Snapshot};
 
-/// Most bytes of a question in JSON. The agent keeps up to 1,024 of them for a connection.
-const QUESTION_MAX: usize = 8 << 10;
-
 /// Belongs to a connection, and is empty until its first rendering.
 #[derive(Default)]
 pub(crate) struct Subscription(OnceLock<Box<Active>>);
@@ -34,10 +31,6 @@ pub(crate) enum SubscriptionError {
     NotBegun,
     #[error("the agent is shutting down")]
     ShuttingDown,
-    #[error(
-        "the arguments have more than {QUESTION_MAX} bytes, so no key, name or tag can match; shorten them"
-    )]
-    LongQuestion,
     #[error(transparent)]
     Thread(#[from] JoinError),
 }
@@ -64,7 +57,7 @@ impl Subscription {
             return Err(SubscriptionError::ShuttingDown);
         }
         active.catalog.send_replace(catalog.clone());
-        Ok(Snapshot::of_node(catalog, core.node().clone()).head())
+        Ok(Snapshot::of_node(catalog, core.node().clone()).recording(&active.cluster.usage).head())
     }
 
     /// Also subscribes to the question. The inner error is one for the template.
@@ -74,10 +67,6 @@ impl Subscription {
         question: Question,
     ) -> Result<Result<Answer, String>, SubscriptionError> {
         let active = self.0.get().ok_or(SubscriptionError::NotBegun)?;
-        if serde_json::to_vec(&question).is_ok_and(|json| json.len() > QUESTION_MAX) {
-            return Err(SubscriptionError::LongQuestion);
-        }
-
         let catalog = active.catalog.borrow().clone();
         let snapshot =
             Snapshot::of_node(catalog.clone(), core.node().clone()).recording(&active.cluster.usage);

@@ -242,6 +242,9 @@ impl Template {
         // Read before the first `await`, so that it is the catalog that the caller has just examined.
         let snapshot = cluster.snapshot();
         let source = self.source.clone()?;
+        if let Some(reason) = snapshot.failure {
+            return Err(TemplateError::Render(reason));
+        }
         let round_trips = OptionFuture::from(source.uses_round_trips.then(|| cluster.round_trips())).await;
         let unreadable = |error| TemplateError::Render(format!("cannot read round-trip times: {error}"));
         let round_trips = round_trips.transpose().map_err(unreadable)?.unwrap_or_default();

@@ -36,6 +36,8 @@ pub struct Snapshot {
     rendering: Option<Arc<Rendering>>,
     /// If present, it answers in place of the other fields.
     agent: Option<Asker>,
+    /// Why no template can be rendered from it.
+    pub(super) failure: Option<String>,
 }
 
 #[derive(Clone)]
@@ -58,6 +60,8 @@ pub struct SharedState {
     pub(crate) is_possibly_stale: bool,
     pub(crate) locality: Arc<Locality>,
 }
+
+type LazyRow<'a> = &'a dyn Fn() -> Row;
 
 /// Shared values by their keys.
 pub(crate) type Texts = BTreeMap<String, Text>;
@@ -93,6 +97,7 @@ impl Snapshot {
             values: Values::Copy(state),
             rendering: None,
             agent: None,
+            failure: None,
         }
     }
 
@@ -102,7 +107,7 @@ impl Snapshot {
             Some(wait) => Values::Unconfirmed(wait),
             None => Values::Node(serf),
         };
-        Self { catalog, services_error, values, rendering: None, agent: None }
+        Self { catalog, services_error, values, rendering: None, agent: None, failure: None }
     }
 
     /// A cluster that stays with the agent. The returned catalog has only the local member.
@@ -121,6 +126,12 @@ impl Snapshot {
 
         let snapshot = Self { agent: Some(agent), ..Self::with_state(&members, &outages, Arc::new(state)) };
         (members, snapshot)
+    }
+
+    /// Makes each rendering fail with this reason, because the snapshot could not be renewed.
+    #[doc(hidden)]
+    pub fn invalidate(&mut self, reason: String) {
+        self.failure = Some(reason);
     }
 
     /// The argument of [`Self::of_agent`].
@@ -147,9 +158,9 @@ impl Snapshot {
                 // Any read fails while the values are not served.
                 self.values.get("")?;
             }
-            Question::Rows { query, skip } => self.answer(query, &mut |row| {
+            Question::Rows { query, skip } => self.visit(query, &mut |row| {
                 if answer.total >= *skip && answer.rows.len() < PAGE_ROWS {
-                    answer.rows.push(row);
+                    answer.rows.push(row());
                 }
                 answer.total += 1;
             })?,
@@ -159,7 +170,7 @@ impl Snapshot {
 
     /// Makes the snapshot record what it is asked for.
     pub(crate) fn recording(self, usage: &Arc<Usage>) -> Self {
-        Self { rendering: Some(Arc::new(Rendering::begin(usage))), ..self }
+        Self { rendering: Some(Arc::new(Rendering::begin(usage, &self.catalog))), ..self }
     }
 
     fn record(&self, query: &Query) {
@@ -230,14 +241,20 @@ impl Snapshot {
 
     /// Passes the rows of an answer to `send` one by one, so that a large cluster is never copied as a whole.
     pub(super) fn answer(&self, query: &Query, send: &mut dyn FnMut(Row)) -> Result<(), String> {
-        if let Some(ask) = &self.agent {
-            return read_pages(ask, query, send);
+        match &self.agent {
+            Some(ask) => read_pages(ask, query, send),
+            None => self.visit(query, &mut |row| send(row())),
         }
+    }
 
+    /// A row is built only if `send` asks for it, so a page costs little for the rows that it skips.
+    fn visit(&self, query: &Query, send: &mut dyn FnMut(LazyRow<'_>)) -> Result<(), String> {
         self.record(query);
 
         match query {
-            Query::Members => self.catalog.nodes().for_each(|node| send(Row::Member(MemberRow::of(node)))),
+            Query::Members => {
+                self.catalog.nodes().for_each(|node| send(&|| Row::Member(MemberRow::of(node))))
+            }
             Query::Instances { name, tag, member_tags, only_available } => {
                 if let Some(error) = &self.services_error {
                     return Err(error.clone());
@@ -253,16 +270,19 @@ impl Snapshot {
                         && node.matches(&members)
                 });
                 for instance in instances.iter().filter(|instance| !only_available || is_usable(instance)) {
-                    send(Row::Instance(Box::new(InstanceRow::of(instance))));
+                    send(&|| Row::Instance(Box::new(InstanceRow::of(instance))));
                 }
             }
             Query::Value { key } => {
                 if let Some(text) = self.values.get(key)? {
-                    send(Row::Value(key.clone(), text));
+                    send(&|| Row::Value(key.clone(), text.clone()));
                 }
             }
             Query::Values { prefix } => {
-                self.values.list(prefix)?.into_iter().for_each(|(key, text)| send(Row::Value(key, text)));
+                self.values
+                    .list(prefix)?
+                    .into_iter()
+                    .for_each(|(key, text)| send(&|| Row::Value(key.clone(), text.clone())));
             }
         }
         Ok(())

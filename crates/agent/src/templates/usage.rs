@@ -11,29 +11,33 @@ use serfdom_discovery::node::Node;
 
 use super::query::{InstanceRow, MemberRow, Query, is_named};
 
-/// Most queries that are kept. A template that computes more keys counts as using everything.
-const QUERIES_MAX: usize = 1024;
+/// Most bytes of queries that are kept, about 2,000 keys. A template that computes more counts as using everything.
+const BYTES_MAX: usize = 256 << 10;
 
 /// The queries of all renderings so far.
 #[derive(Default)]
 pub(crate) struct Usage {
     queries: Mutex<BTreeSet<Query>>,
     renderings: AtomicUsize,
+    bytes: AtomicUsize,
+    /// The catalog of the last rendering, until the next comparison.
+    rendered: Mutex<Option<Arc<Catalog>>>,
 }
 
 /// A rendering in progress. It may still ask for something that has changed since its start.
 pub(super) struct Rendering(Arc<Usage>);
 
 impl Rendering {
-    pub(super) fn begin(usage: &Arc<Usage>) -> Self {
+    pub(super) fn begin(usage: &Arc<Usage>, catalog: &Arc<Catalog>) -> Self {
+        *usage.rendered.lock().unwrap_or_else(PoisonError::into_inner) = Some(catalog.clone());
         usage.renderings.fetch_add(1, SeqCst);
         Self(usage.clone())
     }
 
     pub(super) fn record(&self, query: &Query) {
         let mut queries = self.0.queries();
-        if queries.len() < QUERIES_MAX {
-            queries.insert(query.clone());
+        if self.0.bytes.load(SeqCst) < BYTES_MAX && queries.insert(query.clone()) {
+            self.0.bytes.fetch_add(query.size(), SeqCst);
         }
     }
 }
@@ -66,6 +70,12 @@ impl Usage {
             || new.changes_since(old).into_iter().any(differs_at)
     }
 
+    /// Like [`Self::differs_in`], for two samples. A rendering may have seen a change that was undone between them.
+    pub(crate) fn is_outdated(&self, old: &Catalog, new: &Catalog) -> bool {
+        let rendered = self.rendered.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.differs_in(old, new) || rendered.is_some_and(|rendered| self.differs_in(&rendered, new))
+    }
+
     fn differs_on(&self, [old, new]: [Option<&Node>; 2]) -> bool {
         self.any(|query| match query {
             Query::Members => old.map(MemberRow::of) != new.map(MemberRow::of),
@@ -81,7 +91,7 @@ impl Usage {
             return true;
         }
         let queries = self.queries();
-        queries.len() >= QUERIES_MAX || queries.iter().any(is_affected)
+        self.bytes.load(SeqCst) >= BYTES_MAX || queries.iter().any(is_affected)
     }
 
     fn queries(&self) -> MutexGuard<'_, BTreeSet<Query>> {
@@ -93,4 +103,39 @@ fn instances(node: Option<&Node>, name: Option<&str>) -> Vec<InstanceRow> {
     let all = node.into_iter().flat_map(Instance::all_of);
     let selected = all.filter(|instance| name.is_none_or(|name| is_named(instance.service, name)));
     selected.map(|instance| InstanceRow::of(&instance)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serfdom::{Status, Tags};
+
+    use super::*;
+
+    fn catalog(status: Status) -> Arc<Catalog> {
+        Catalog::of_nodes(
+            "a".into(),
+            [Node::new("b".into(), [10, 0, 0, 2].into(), status, Tags::new())],
+            false,
+        )
+    }
+
+    #[test]
+    fn change_that_only_a_rendering_has_seen_counts_once() {
+        let (usage, alive) = (Arc::default(), catalog(Status::Alive));
+        Rendering::begin(&usage, &catalog(Status::Failed)).record(&Query::Members);
+
+        assert_eq!([(); 2].map(|()| usage.is_outdated(&alive, &alive)), [true, false]);
+    }
+
+    #[test]
+    fn long_queries_take_bounded_memory_and_miss_no_change() {
+        let usage = Arc::default();
+        for letter in ["a", "b", "c"] {
+            Rendering::begin(&usage, &catalog(Status::Alive))
+                .record(&Query::Value { key: letter.repeat(BYTES_MAX / 2) });
+        }
+
+        assert_eq!(usage.queries().len(), 2);
+        assert!(usage.has_key("other"));
+    }
 }

@@ -168,7 +168,7 @@ fn single_agent_keeps_its_services_while_a_join_is_pending() {
 #[test]
 fn render_command_works_beside_values_that_exceed_one_response() {
     let agent = InProcess::start("a", json!({}));
-    agent.write("in", "{{ kv('flag') }}");
+    agent.write("in", "{{ kv_list('').flag }}");
     // In JSON, each of these bytes takes six.
     let zeros = "A".repeat(87_000);
     let values: Vec<_> =
@@ -204,7 +204,7 @@ fn slow_link(rpc: &str) -> String {
 #[test]
 fn render_command_waits_for_values_that_take_longer_than_one_request_may() {
     let agent = InProcess::start("a", json!({}));
-    agent.write("in", "{{ kv('text/49') | length }}");
+    agent.write("in", "{{ kv_list('text/')['49'] | length }}");
     let text = "a".repeat(65_536);
     let values: Vec<_> = (0..64).map(|n| json!({"key": format!("text/{n}"), "value": text})).collect();
     agent.write("values.json", &json!({"values": values}).to_string());

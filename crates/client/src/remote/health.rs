@@ -7,9 +7,8 @@ use super::members::{address, failing_checks};
 pub use super::verdict::HealthStatus;
 #[doc(hidden)]
 pub use super::verdict::Verdict;
-use crate::Client;
 use crate::message::Member;
-use crate::operations;
+use crate::{Client, operations};
 
 operations! {
     pub MemberHealth(Option<String>) -> Vec<HealthItem> = HEALTH_MEMBER;

@@ -8,9 +8,6 @@ mod local;
 mod settings;
 
 use serde::{Deserialize, Serialize};
-
-use super::call::send;
-use crate::operations;
 #[doc(inline)]
 pub use serfdom::duration::GoDuration;
 
@@ -20,8 +17,8 @@ pub use self::local::{Applied, deregister, register, report, set_drained};
 #[doc(hidden)]
 pub use self::local::{Deregister, DrainService, Register, ReportService};
 pub use self::settings::{ServiceSettings, WEIGHT_DEFAULT};
-use super::call::CallError;
-use crate::Client;
+use super::call::{CallError, send};
+use crate::{Client, operations};
 
 operations! {
     pub ListServices(Selection) -> Vec<ServiceDocument> = SERVICES_LIST;

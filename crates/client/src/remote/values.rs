@@ -26,8 +26,6 @@ mod status;
 use serde::{Deserialize, Serialize};
 
 pub use self::document::{Change, Value, Version, check_key};
-use super::call::send;
-use crate::operations;
 // The agent and the commands share the hidden items.
 #[doc(hidden)]
 pub use self::document::{NumberedVersion, ValueDocument, ValueHistory};
@@ -36,14 +34,12 @@ use self::fallback::call_or;
 pub use self::history::{ListVersions, RevertValues};
 pub use self::history::{Reverted, history, preview_revert, revert_prefix};
 pub use self::reader::{Watch, list, list_versions, watch};
-#[doc(hidden)]
-#[doc(hidden)]
-pub use self::status::ValueStatus;
-pub use self::status::describe_wait;
 pub use self::status::{Status, accept, discard, forget_deletions, merge, status};
-use super::call::{CallError, call};
+#[doc(hidden)]
+pub use self::status::{ValueStatus, describe_wait};
+use super::call::{CallError, call, send};
 use super::wire::{CopiesRequest, KeyRequest, PrefixRequest, WriteRequest, name};
-use crate::{Client, REQUEST_BYTES_MAX};
+use crate::{Client, REQUEST_BYTES_MAX, operations};
 
 operations! {
     pub GetValue(KeyRequest) -> Option<Value> = VALUES_GET;

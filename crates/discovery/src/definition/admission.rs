@@ -88,7 +88,7 @@ pub fn check_node(protocol: u8, has_room: bool) -> Result<(), AdmissionError> {
     if has_room { Ok(()) } else { Err(AdmissionError::LongTags) }
 }
 
-/// Whether tags are within [`TAGS_MAX`], also while the checks with these names fail.
+/// Whether tags are within `TAGS_MAX`, also while the checks with these names fail.
 pub fn allow_services(tags: &Tags, checks: &str) -> bool {
     let fit = |tags: &Tags| encode_pairs(PROTOCOL_VERSION_MAX, tags.iter()).len() <= TAGS_MAX;
     fit(tags) && fit(&with_failing(tags, checks))

@@ -348,7 +348,7 @@ impl Change {
     }
 }
 
-/// Limits a name to [`TEXT_MAX`] bytes. A longer one ends with its hash, so different names stay different.
+/// Limits a name to `TEXT_MAX` bytes. A longer one ends with its hash, so different names stay different.
 pub fn shortened(name: &Name) -> Name {
     let bytes = name.as_bytes();
     if bytes.len() <= TEXT_MAX {
@@ -369,7 +369,7 @@ pub fn shortened_reason(reason: &str) -> String {
     format!("{}...", &reason[..reason.floor_char_boundary(DRAIN_REASON_MAX - "...".len())])
 }
 
-/// Cuts the error of a check after [`TEXT_MAX`] bytes.
+/// Cuts the error of a check after `TEXT_MAX` bytes.
 pub fn shortened_error(error: &str) -> String {
     let kept = &error[..error.floor_char_boundary(TEXT_MAX)];
     if kept.len() < error.len() { format!("{kept}...") } else { kept.to_owned() }

@@ -222,16 +222,26 @@ impl Cluster for RemoteAgent {
         }
     }
 
-    /// After a failure, the rendering sees the last catalog or fails as well.
     async fn settled(&self) {
-        let Latest { connection, data, .. } = self.0.borrow().clone();
-        if let Source::Subscription(_) = data.source
-            && let Ok(Some(data)) = connection.begin().await
-        {
-            self.0.send_if_modified(|latest| {
-                !latest.is_lost && Arc::ptr_eq(&latest.connection, &connection) && latest.set(data)
-            });
-        }
+        let Latest { connection, data: Data { source: Source::Subscription(_), .. }, .. } =
+            self.0.borrow().clone()
+        else {
+            return;
+        };
+        let begun = connection.begin().await;
+
+        self.0.send_modify(|latest| {
+            // A new connection has just begun a rendering of its own.
+            if !Arc::ptr_eq(&latest.connection, &connection) {
+                return;
+            }
+            let is_current = !latest.is_lost && begun.ok().flatten().is_some_and(|data| latest.set(data));
+
+            // A failed update is repeated, and one with old data would not be.
+            if !is_current && let Source::Subscription(snapshot) = &mut latest.data.source {
+                snapshot.invalidate("the agent is shutting down or does not respond".into());
+            }
+        });
     }
 
     fn reachability_changes(&self) -> u64 {

@@ -28,9 +28,8 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         name: "watch",
         synopsis: "Follow instances as they change",
         forms: &["[NAME]"],
-        about: "Print the current instances and then their changes, until you press Ctrl-C. The command \
-            polls four times a second, or less often in a large cluster, so it can miss a very brief \
-            change.",
+        about: "Print the current instances and then their changes, until you press Ctrl-C. If an instance \
+            changes several times in quick succession, you may only see its latest state.",
         flags: &["tag", "local"],
         output: "Each change takes one line. In JSON, the line contains the `instance` and an `event`, \
             which is `added`, `changed` or `removed`. A `synced` event marks the end of the initial list.",
