@@ -9,7 +9,7 @@ Needs the packages debootstrap, docker.io and serf. The first run builds a Debia
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from debian_machines import BASE, container, image_and_network, machine
+from testbed.debian_machines import BASE, container, image_and_network, machine
 
 KEY = "pQGwGlFAbqpQrsPNnTbVz5FNR0cjxOIBH3V9VFOySEg="
 INSTALL = "apt install -y ./serfdom.deb"

@@ -1,1 +1,1 @@
-"""Clusters whose machines can lose power, move and be cut off."""
+"""What the suites of several folders share: agents, clusters, and the machines and servers around them."""

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from agents import Agent
 from harness import write
 
+from testbed.agents import Agent
 from testbed.network import Host
 
 TEMPLATE = '{"web": {{ services("web") | map(attribute="addr") | list | tojson }}, "kv": {{ kv_list("k") | tojson }}}'

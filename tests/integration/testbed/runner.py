@@ -21,6 +21,7 @@ from testbed.cluster import Cluster
 
 # `isolate` runs the script again with only the program's path, so the command line travels in this variable.
 COMMAND_VARIABLE = "TESTBED_COMMAND"
+LAUNCHER = Path(__file__).resolve().parents[1] / "suite"
 
 
 @dataclass
@@ -61,7 +62,7 @@ def run_job(program: str, job: Job) -> str | None:
     except Exception as error:  # noqa: BLE001 - The other jobs go on, and the report has the error.
         Path("traceback.txt").write_text(traceback.format_exc())
         kept = shutil.copytree(".", tempfile.mkdtemp(prefix=f"serf-{job.name}-"), dirs_exist_ok=True)
-        repeat = shlex.join([command_line()[0], program, *job.options])
+        repeat = shlex.join([str(LAUNCHER), command_line()[0], program, *job.options])
         report = f"FAILED {job.name}: {type(error).__name__}: {error}\n  repeat: {repeat}\n  logs and data: {kept}"
 
     outcome = report or f"ok {job.name} ({time.monotonic() - began:.0f} s)"

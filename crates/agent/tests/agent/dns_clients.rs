@@ -1,4 +1,4 @@
-//! What DNS clients and resolvers expect of the DNS server. `tests/integration/resolvers.py` tests it with
+//! What DNS clients and resolvers expect of the DNS server. `tests/integration/discovery/resolvers.py` tests it with
 //! the real ones.
 
 use std::io::{Read, Write};

@@ -1,4 +1,4 @@
-//! `/v1/kv-changes`. `tests/integration/page.py` follows it with an `EventSource` through restarts.
+//! `/v1/kv-changes`. `tests/integration/monitoring/page.py` follows it with an `EventSource` through restarts.
 
 use serde_json::json;
 

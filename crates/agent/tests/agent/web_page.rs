@@ -1,4 +1,4 @@
-//! The files of the web page, and `/v1/summary`. `tests/integration/page.py` tests the page in a browser.
+//! The files of the web page, and `/v1/summary`. `tests/integration/monitoring/page.py` tests the page in a browser.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `serf demo`, with pipes in place of a terminal. `tests/integration/quickstart.py` runs it on a terminal.
+//! `serf demo`, with pipes in place of a terminal. `tests/integration/guides/quickstart.py` runs it on a terminal.
 
 use std::fs::{self, File};
 use std::io::Write;

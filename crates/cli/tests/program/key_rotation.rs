@@ -1,4 +1,4 @@
-//! `serf keys -rotate`. `tests/integration/keys.py` examines its packets, and interrupts each of its steps.
+//! `serf keys -rotate`. `tests/integration/security/keys.py` examines its packets, and interrupts each of its steps.
 
 use std::ops::Deref;
 use std::process::Output;

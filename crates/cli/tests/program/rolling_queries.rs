@@ -1,4 +1,4 @@
-//! `serf query -at-a-time` waits for the return of members to service. `tests/integration/deploy.py` tests it under load.
+//! `serf query -at-a-time` waits for the return of members to service. `tests/integration/guides/deploy.py` tests it under load.
 
 use std::fs::File;
 use std::process::Command;

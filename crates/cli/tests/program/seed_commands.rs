@@ -1,4 +1,4 @@
-//! `exec=COMMAND` in `retry_join`. `tests/integration/seeds.py` has the time limit, and `dnssrv+NAME`.
+//! `exec=COMMAND` in `retry_join`. `tests/integration/membership/seeds.py` has the time limit, and `dnssrv+NAME`.
 
 use std::process::{Command, Output};
 

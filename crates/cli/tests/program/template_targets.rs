@@ -1,4 +1,4 @@
-//! Templates and the files that they write. `tests/integration/files.py` has the cases that need root.
+//! Templates and the files that they write. `tests/integration/discovery/files.py` has the cases that need root.
 
 mod failures;
 mod subscriptions;

@@ -1,4 +1,4 @@
-//! `serf services weight`. `tests/integration/canary.py` counts the requests behind real proxies.
+//! `serf services weight`. `tests/integration/guides/canary.py` counts the requests behind real proxies.
 
 use std::process::Command;
 

@@ -1,0 +1,120 @@
+#!/usr/bin/env python3
+"""Runs the steps of docs/guides/canary.md, and counts the requests behind each proxy of the load balancer guide."""
+
+import os
+import re
+import shutil
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from harness import get, isolate, run, start, until, write
+
+GUIDES = Path(__file__).resolve().parents[3] / "docs/guides"
+CANARY = (GUIDES / "canary.md").read_text()
+PORTS = {"HAProxy": 8000, "nginx": 8001, "HAProxy with DNS": 8002, "Caddy": 8003, "Traefik": 8004}
+REQUESTS = 120
+# HAProxy ignores the signal during a reload, so the script waits for the end of its own.
+RELOAD_HAPROXY = """#!/bin/sh
+loads() { grep -c 'Loading success' haproxy.log; }
+before=$(loads)
+kill -USR2 "$1"
+while [ "$(loads)" = "$before" ]; do sleep 0.1; done
+"""
+
+
+def block(path):
+    """The code block of the load balancer guide that follows this file name."""
+    [text] = re.findall(rf"`{re.escape(path)}`:\n\n```\w+\n(.*?)```", (GUIDES / "load-balancer.md").read_text(), re.DOTALL)
+    return text
+
+
+def start_nginx(name, content):
+    write(f"/run/{name}.conf", f"daemon off; pid /run/{name}.pid; events {{}} http {{ access_log off; {content} }}")
+    return start(name, f"nginx -c /run/{name}.conf")
+
+
+def start_agents():
+    [services] = re.findall(r"<<'END'\n(.*?)END", CANARY, re.DOTALL)
+    write("web.json", services)
+    for number in 1, 2, 3:
+        name, ip = f"web-{number}", f"127.0.0.{number}"
+        flags = "-dns-addr=127.0.0.1:8600 -http-addr=127.0.0.1:7374" if number == 1 else "-retry-join=127.0.0.1"
+        start(name, f"serf agent -node={name} -bind={ip} -rpc-addr={ip}:7373 -config-file=web.json {flags}")
+    until("the blue instances", lambda: "3 of 6" in run("serf services"))
+
+
+def follow_template(name, reload, start_proxy):
+    write(f"{name}.j2", block(f"/etc/serf/{name}.j2"))
+    write(f"/run/{name}", run(f"serf render {name}.j2"))
+    proxy = start_proxy()
+    start(f"render-{name}", f"serf render -to=/run/{name} -then='{reload} {proxy.pid}' {name}.j2")
+
+
+def start_proxies():
+    """Returns their ports by name."""
+    write("reload-haproxy", RELOAD_HAPROXY)
+    follow_template("haproxy.cfg", "reload-haproxy", lambda: start("haproxy", "haproxy -W -f /run/haproxy.cfg"))
+    follow_template("nginx.conf", "kill -HUP", lambda: start_nginx("proxy", "include /run/nginx.conf;"))
+
+    write("dns.cfg", block("/etc/haproxy/haproxy.cfg"))
+    start("haproxy-dns", "haproxy -f dns.cfg")
+    write("Caddyfile", block("/etc/caddy/Caddyfile"))
+    start("caddy", "caddy run --config Caddyfile")
+
+    if not shutil.which("traefik"):
+        print("skipped: Traefik is not installed")
+        return {name: port for name, port in PORTS.items() if name != "Traefik"}
+
+    write("/run/routers.yml", block("/etc/traefik/routers.yml"))
+    settings = block("/etc/traefik/traefik.yml").replace("/etc/traefik", "/run")
+    write("traefik.yml", settings + "global: { checkNewVersion: false }\n")
+    start("traefik", "traefik --configFile=traefik.yml")
+    return PORTS
+
+
+def await_share(name, port, percent):
+    def share():
+        answers = [get(f"http://127.0.0.1:{port}/") for _ in range(REQUESTS)]
+        found = 100 * answers.count("green") / REQUESTS
+        # Caddy picks a server at random.
+        return 50 if name == "Caddy" and 35 < found < 65 else found
+
+    until(f"the share of green behind {name}", share, percent)
+
+
+def set_weights(weights):
+    assert weights in CANARY, f"the guide lacks `{weights}`"
+    run(f"serf services weight web {weights}")
+
+
+def test(serf):
+    run("for d in /run /var/log/nginx /var/lib/nginx; do mount -t tmpfs -o mode=755 none $d; done")
+    os.symlink(serf, "serf")
+    path = os.environ["PATH"]
+    os.environ.clear()
+    os.environ.update(PATH=f"{os.getcwd()}:{path}", HOME=os.getcwd())
+
+    start_nginx("blue", "server { listen 80; return 200 blue; }")
+    start_agents()
+    set_weights("green=0")
+    start_nginx("green", "server { listen 8081; return 200 green; }")
+    ports = start_proxies()
+    until("the green instances", lambda: run("serf services web").count("its weight is 0\n"), 3)
+
+    for weights, percent, exceptions in [
+        ("green=0", 0, {}),
+        ("blue=9 green=1", 10, {"HAProxy with DNS": 50, "Caddy": 50}),
+        ("blue=0 green=reset", 100, {}),
+        ("blue=reset green=0", 0, {}),
+        ("blue=2304 green=256", 10, {"Caddy": 50}),
+    ]:
+        set_weights(weights)
+        shares = {name: exceptions.get(name, percent) for name in ports}
+        with ThreadPoolExecutor(len(ports)) as pool:
+            list(pool.map(await_share, ports, ports.values(), shares.values()))
+        print(f"ok: {weights}: percent of green: {shares}")
+
+
+if __name__ == "__main__":
+    sys.exit(isolate(test, "PATH/TO/serf", ["caddy", "haproxy", "ip", "nginx"]))

@@ -1,0 +1,41 @@
+"""What the tests with a released program share."""
+
+import json
+import os
+import subprocess
+import sys
+
+from harness import get, isolate, until
+from testbed.agents import Agent
+
+# Passes the second argument into the namespaces.
+OLD_VARIABLE = "RELEASED_PROGRAM"
+
+
+def isolate_with_release(test):
+    """Like `harness.isolate`, for a test that takes the paths of the new and of the released program."""
+    if len(sys.argv) == 3 and os.path.exists(sys.argv[2]):
+        os.environ[OLD_VARIABLE] = os.path.abspath(sys.argv.pop())
+    if OLD_VARIABLE not in os.environ:
+        return f"usage: {sys.argv[0]} NEW OLD"
+    return isolate(lambda new: test(new, os.environ[OLD_VARIABLE]), "NEW OLD", ["ip"])
+
+
+def succeeds(agent: Agent, arguments: str) -> bool:
+    try:
+        agent.command(arguments)
+    except subprocess.CalledProcessError:
+        return False
+    return True
+
+
+def instances(agent, service):
+    return {instance["id"]: instance for instance in json.loads(agent.command(f"services -format=json {service}"))}
+
+
+def values(agent):
+    return {value["key"]: value for value in json.loads(agent.command("kv export"))["values"]}
+
+
+def await_ready(agent):
+    until(f"the readiness of {agent.name}", lambda: bool(get(f"http://{agent.settings['http_addr']}/readyz")))
