@@ -23,7 +23,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from harness import TIMEOUT, UNAVAILABLE, get, isolate, run, start, until, write
-from testbed.consul_cluster import WEB_PORT, Agent, WebServer, start_cluster
+from testbed.consul_cluster import WEB_PORT, ConsulApiAgent, WebServer, start_cluster
 
 QUERIES = 5_000
 QUERIED_SERVICES = 10
@@ -34,11 +34,11 @@ TRAEFIK = "127.0.0.1:8000"
 Probes = dict[str, Callable[[], set[str]]]
 
 
-def consul_command(agent: Agent, arguments: str) -> str:
+def consul_command(agent: ConsulApiAgent, arguments: str) -> str:
     return run(f"CONSUL_HTTP_ADDR={agent.address} consul {arguments}")
 
 
-def python_client(agent: Agent):
+def python_client(agent: ConsulApiAgent):
     import consul
 
     return consul.Consul(host=agent.host)
@@ -48,7 +48,7 @@ def nodes(entries: list[dict]) -> set[str]:
     return {entry["Node"]["Node"] for entry in entries}
 
 
-def start_prometheus(agent: Agent) -> None:
+def start_prometheus(agent: ConsulApiAgent) -> None:
     job = {
         "job_name": "web",
         "consul_sd_configs": [{"server": agent.address, "refresh_interval": "200ms"}],
@@ -68,7 +68,7 @@ def in_prometheus() -> set[str]:
     return {target["labels"]["node"] for target in targets}
 
 
-def start_traefik(agent: Agent) -> None:
+def start_traefik(agent: ConsulApiAgent) -> None:
     providers = {
         "providersThrottleDuration": "100ms",
         "consulCatalog": {"endpoint": {"address": agent.address}, "exposedByDefault": False, "watch": True},
@@ -92,7 +92,7 @@ def behind_traefik(path: str) -> set[str]:
         raise
 
 
-def route_by_values(agent: Agent, target: Agent) -> None:
+def route_by_values(agent: ConsulApiAgent, target: ConsulApiAgent) -> None:
     """Points the route /kv of Traefik's provider `consul` at a web server."""
     url = f"http://{target.ip}:{WEB_PORT}"
     consul_command(agent, f"kv put traefik/http/services/kv/loadbalancer/servers/0/url {url}")
@@ -102,7 +102,7 @@ def route_by_values(agent: Agent, target: Agent) -> None:
 class PythonWatch(threading.Thread):
     """Keeps each list that py-consul receives from its blocking queries."""
 
-    def __init__(self, agent: Agent) -> None:
+    def __init__(self, agent: ConsulApiAgent) -> None:
         super().__init__(daemon=True)
         self.client = python_client(agent)
         self.lists: list[set[str]] = []
@@ -129,19 +129,19 @@ def last(lists: list[set[str]]) -> set[str]:
     return lists[-1] if lists else set()
 
 
-def member_statuses(agent: Agent) -> dict[str, str]:
+def member_statuses(agent: ConsulApiAgent) -> dict[str, str]:
     rows = [line.split() for line in consul_command(agent, "members").splitlines()[1:]]
     return {name: status for name, _, status, *_ in rows}
 
 
-def register_by_python(agent: Agent) -> None:
+def register_by_python(agent: ConsulApiAgent) -> None:
     from consul import Check
 
     check = Check.http(f"http://{agent.ip}:{WEB_PORT}/health", "1s", timeout="10s")
     assert python_client(agent).agent.service.register("web", port=WEB_PORT, tags=TAGS, check=check)
 
 
-def register_by_command(agent: Agent) -> None:
+def register_by_command(agent: ConsulApiAgent) -> None:
     check = {"http": f"http://{agent.ip}:{WEB_PORT}/health", "interval": "1s", "timeout": "10s"}
     write("web.json", json.dumps({"service": {"name": "web", "port": WEB_PORT, "tags": TAGS, "check": check}}))
     consul_command(agent, "services register web.json")
@@ -168,7 +168,7 @@ def never_empty(probes: Probes) -> Iterator[None]:
     assert not empty, f"these clients had an empty list: {empty}"
 
 
-def restart_before_peers_answer(agent: Agent, peers: list[Agent]) -> None:
+def restart_before_peers_answer(agent: ConsulApiAgent, peers: list[ConsulApiAgent]) -> None:
     """The peers are paused during the start, so that clients reach an agent that has no catalog."""
     agent.kill()
     for peer in peers:
@@ -184,7 +184,7 @@ def restart_before_peers_answer(agent: Agent, peers: list[Agent]) -> None:
         peer.process.send_signal(signal.SIGCONT)
 
 
-def clients_follow_the_cluster(agents: list[Agent]) -> None:
+def clients_follow_the_cluster(agents: list[ConsulApiAgent]) -> None:
     """The clients use the last agent. It has no web server, so its own state alone would give an empty list."""
     stable, crashing, drained, failing, own = agents
     servers = {agent: WebServer(agent.number) for agent in agents[:-1]}
@@ -205,7 +205,7 @@ def clients_follow_the_cluster(agents: list[Agent]) -> None:
         "Prometheus": in_prometheus,
     }
 
-    def follow(event: str, healthy: list[Agent]) -> None:
+    def follow(event: str, healthy: list[ConsulApiAgent]) -> None:
         for name, probe in probes.items():
             until(f"{name} after {event}", probe, {agent.name for agent in healthy})
         route_by_values(stable, healthy[-1])
@@ -254,7 +254,7 @@ def clients_follow_the_cluster(agents: list[Agent]) -> None:
     until("the deletion", lambda: python_client(stable).kv.get("traefik/", recurse=True)[1], None)
 
 
-def patroni_gets_no_session(agent: Agent) -> None:
+def patroni_gets_no_session(agent: ConsulApiAgent) -> None:
     """Scripts stand in for the programs of PostgreSQL, and record a call."""
     for program in "initdb", "pg_ctl", "postgres":
         write(f"postgresql/{program}", f"#!/bin/sh\necho {program} \"$@\" >>{Path('database-calls').absolute()}\n")
@@ -280,7 +280,7 @@ def patroni_gets_no_session(agent: Agent) -> None:
     print(f"ok: Patroni starts no database, and logs: {refusal.text.strip()}")
 
 
-def change_answers_only_its_queries(agent: Agent) -> None:
+def change_answers_only_its_queries(agent: ConsulApiAgent) -> None:
     def sockets() -> int:
         return len(run(f"ss -Htn state established state close-wait src {agent.address}").splitlines())
 
@@ -326,7 +326,7 @@ def change_answers_only_its_queries(agent: Agent) -> None:
         print("ok: closed connections free their queries")
 
 
-def clients_use_tls(agent: Agent) -> None:
+def clients_use_tls(agent: ConsulApiAgent) -> None:
     """Each reload gives the agent a new certificate, whose key has another format."""
     settings = Path(f"{agent.label}.json")
     settings.write_text(json.dumps(json.loads(settings.read_text()) | {"tls_cert_file": "cert.pem", "tls_key_file": "key.pem"}))
@@ -352,7 +352,7 @@ def clients_use_tls(agent: Agent) -> None:
 
 def token_limits_the_command(program: str) -> None:
     token = json.loads(run(f"{program} token ci -value='app/*' -format=json"))
-    agent = Agent(program, 9)
+    agent = ConsulApiAgent(program, 9)
     alone = {"node_name": agent.name, "rpc_auth": "the-secret-of-rpc-auth", "tokens": [token["entry"]]}
     write(f"{agent.label}.json", json.dumps(agent.serf_settings() | alone))
     agent.start()

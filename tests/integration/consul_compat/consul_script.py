@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from harness import run, until
-from testbed.consul_cluster import Agent, Answer
+from testbed.consul_cluster import Answer, ConsulApiAgent
 
 INDEXES = ["CreateIndex", "ModifyIndex"]
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -43,12 +43,12 @@ class Difference:
 class Script:
     """Sends requests to the first agent, and records the answers."""
 
-    def __init__(self, agents: list[Agent]) -> None:
+    def __init__(self, agents: list[ConsulApiAgent]) -> None:
         self.agents = agents
         self.first, self.second = agents[:2]
         self.records: list[tuple[str, Record]] = []
 
-    def send(self, method: str, path: str, body: object = None, agent: Agent | None = None) -> Answer:
+    def send(self, method: str, path: str, body: object = None, agent: ConsulApiAgent | None = None) -> Answer:
         answer = (agent or self.first).send(method, path, body)
         shown = "" if body is None else f" {str(body)[:200]}"
         self.records.append((f"{method} {re.sub(r'index=[0-9]+', 'index=N', path)}{shown}", record_of(answer)))
@@ -58,10 +58,10 @@ class Script:
         for path in paths:
             self.send("GET", path)
 
-    def put(self, path: str, body: object = None, agent: Agent | None = None) -> None:
+    def put(self, path: str, body: object = None, agent: ConsulApiAgent | None = None) -> None:
         self.send("PUT", path, body, agent)
 
-    def register(self, service: object, agent: Agent | None = None) -> None:
+    def register(self, service: object, agent: ConsulApiAgent | None = None) -> None:
         self.put("agent/service/register", service, agent)
 
     def note(self, fact: str, value: object) -> None:
@@ -83,7 +83,7 @@ class Script:
         for agent in self.agents:
             until(f"the catalog entries of {agent.label}", lambda it=agent: self.missing_in_catalog(it), set())
 
-    def missing_in_catalog(self, agent: Agent) -> set[tuple[object, ...]]:
+    def missing_in_catalog(self, agent: ConsulApiAgent) -> set[tuple[object, ...]]:
         def summary(services: Record, checks: list[Record]) -> set[tuple[object, ...]]:
             entries = {(id, it["Port"], *(it["Tags"] or [])) for id, it in services.items() if id != "consul"}
             return entries | {(it["CheckID"], it["Status"]) for it in checks if it["CheckID"] != "serfHealth"}

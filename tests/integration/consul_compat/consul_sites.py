@@ -23,7 +23,7 @@ from consul_script import (
     replace,
 )
 from harness import isolate, until
-from testbed.consul_cluster import GOSSIP_PORT, Agent
+from testbed.consul_cluster import GOSSIP_PORT, ConsulApiAgent
 
 # The numbers of the nodes in each site. The first one is Consul's server.
 SITES = {"ams": [1, 2], "fra": [3, 4]}
@@ -36,7 +36,7 @@ QUERY_TEMPLATE = {
 }
 
 
-class SiteAgent(Agent):
+class SiteAgent(ConsulApiAgent):
     """An agent in a site of Serfdom, or in a datacenter of Consul."""
 
     def __init__(self, program: str, number: int, site: str) -> None:
@@ -99,9 +99,9 @@ DIFFERENCES = [
 ]
 
 
-def start_sites(program: str) -> list[Agent]:
+def start_sites(program: str) -> list[ConsulApiAgent]:
     """Returns when the first agent lists the nodes of both sites as healthy, with their metadata."""
-    agents: list[Agent] = [SiteAgent(program, number, site) for site, numbers in SITES.items() for number in numbers]
+    agents: list[ConsulApiAgent] = [SiteAgent(program, number, site) for site, numbers in SITES.items() for number in numbers]
     for agent in agents:
         agent.start()
 

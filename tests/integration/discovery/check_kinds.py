@@ -9,7 +9,7 @@ from pathlib import Path
 
 from harness import TIMEOUT, isolate, run, until, write
 from testbed.check_servers import GrpcServer, ScriptedServer, make_certificate
-from testbed.consul_cluster import Agent
+from testbed.consul_cluster import ConsulApiAgent
 
 SEEN = {}
 NAMED = {"TLSServerName": "cert.test"}
@@ -138,7 +138,7 @@ def test(serf):
         ScriptedServer(port, SEEN, certificate)
     servers = [GrpcServer(19110), GrpcServer(19111, "trusted"), GrpcServer(19112, has_health=False)]
 
-    agent = Agent(serf, 1)
+    agent = ConsulApiAgent(serf, 1)
     native = {"grpc": "127.0.0.1:19113/up", "grpc_tls": True, "server_name": "cert.test", "tls_ca_file": "trusted.pem",
               "every": "100ms", "timeout": "1s", "falls": 1}
     settings = json.loads(Path(f"{agent.label}.json").read_text())

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness import HTTP, get, isolate, run, start, until, write
-from testbed import agents
+from testbed.agents import BridgedAgent
 
 TOKEN = "token-of-the-test"
 PORTS = {"web": 8080, "api": 9000}
@@ -49,7 +49,7 @@ WRITES_MIN = 5
 SLOTS = 10
 
 
-class Machine(agents.Machine):
+class WebHost(BridgedAgent):
     """A machine with web servers."""
 
     def __init__(self, serf: str, number: int, settings: dict[str, object]) -> None:
@@ -83,7 +83,7 @@ class Machine(agents.Machine):
 class Load(threading.Thread):
     """Sends web requests to the proxy until it is stopped."""
 
-    def __init__(self, proxy: Machine) -> None:
+    def __init__(self, proxy: WebHost) -> None:
         super().__init__(daemon=True)
         self.url = f"http://{proxy.ip}"
         self.responses: list[str] = []
@@ -99,13 +99,13 @@ class Load(threading.Thread):
             except (OSError, http.client.HTTPException) as error:
                 self.failures.append(error)
 
-    def await_responses(self, machines: list[Machine]) -> None:
+    def await_responses(self, machines: list[WebHost]) -> None:
         """Waits until each of the machines has answered a further request."""
         seen = len(self.responses)
         until("web responses", lambda: set(self.responses[seen:]), {f"web {machine.name}" for machine in machines})
 
 
-def in_haproxy(proxy: Machine, service: str) -> set[str]:
+def in_haproxy(proxy: WebHost, service: str) -> set[str]:
     """The servers of the running HAProxy."""
     with socket.socket(socket.AF_UNIX) as control:
         control.connect(f"{proxy.name}/haproxy.sock")
@@ -118,14 +118,14 @@ def in_haproxy(proxy: Machine, service: str) -> set[str]:
     return names - {"FRONTEND", "BACKEND"}
 
 
-def await_service(proxy: Machine, machines: list[Machine], service: str, wanted: list[Machine]) -> None:
+def await_service(proxy: WebHost, machines: list[WebHost], service: str, wanted: list[WebHost]) -> None:
     for machine in [proxy, *machines]:
         instances = {(it.name, PORTS[service]) for it in wanted}
         until(f"{service} in the DNS of {machine.name}", functools.partial(machine.instances, service), instances)
     until(f"{service} in HAProxy", lambda: in_haproxy(proxy, service), {it.name for it in wanted})
 
 
-def stopped_api_fails_no_web_request(proxy: Machine, machines: list[Machine]) -> None:
+def stopped_api_fails_no_web_request(proxy: WebHost, machines: list[WebHost]) -> None:
     for service in PORTS:
         await_service(proxy, machines, service, machines)
     assert get(f"http://{proxy.ip}:81").startswith("api n")
@@ -157,7 +157,7 @@ def stopped_api_fails_no_web_request(proxy: Machine, machines: list[Machine]) ->
 class Writer(threading.Thread):
     """Writes one number after the other to an agent, until a write fails."""
 
-    def __init__(self, machine: Machine, write_number: Callable[[Machine, int], object], numbers: "itertools.count[int]") -> None:
+    def __init__(self, machine: WebHost, write_number: Callable[[WebHost, int], object], numbers: "itertools.count[int]") -> None:
         super().__init__(daemon=True)
         self.machine = machine
         self.write_number = write_number
@@ -179,23 +179,23 @@ class Writer(threading.Thread):
         return len(self.confirmed) >= WRITES_MIN
 
 
-def put_by_command(machine: Machine, number: int) -> None:
+def put_by_command(machine: WebHost, number: int) -> None:
     machine.command(f"kv put written/{number} value-{number}")
 
 
-def put_by_http(machine: Machine, number: int) -> None:
+def put_by_http(machine: WebHost, number: int) -> None:
     machine.request("PUT", f"/v1/kv/written/{number}", f"value-{number}")
 
 
-def register_by_command(machine: Machine, number: int) -> None:
+def register_by_command(machine: WebHost, number: int) -> None:
     machine.command(f"services register -name=job -id=job-{number} -port={number}")
 
 
-def register_by_http(machine: Machine, number: int) -> None:
+def register_by_http(machine: WebHost, number: int) -> None:
     machine.request("PUT", f"/v1/local/services/slot-{number % SLOTS}", json.dumps({"name": "slot", "port": number}))
 
 
-def confirmed_writes_survive_a_kill_of_all(proxy: Machine, machines: list[Machine]) -> None:
+def confirmed_writes_survive_a_kill_of_all(proxy: WebHost, machines: list[WebHost]) -> None:
     everyone = [proxy, *machines]
     keys, ports = itertools.count(1), itertools.count(1)
     putters = [Writer(machine, put, keys) for machine in machines for put in [put_by_command, put_by_http]]
@@ -223,14 +223,14 @@ def confirmed_writes_survive_a_kill_of_all(proxy: Machine, machines: list[Machin
     print(f"ok: all {sum(len(writer.confirmed) for writer in writers)} confirmed writes are back")
 
 
-def outdated_slots(machine: Machine, replacers: list[Writer]) -> set[tuple[str, int]]:
+def outdated_slots(machine: WebHost, replacers: list[Writer]) -> set[tuple[str, int]]:
     """The last confirmed registration of each ID, unless the agent has it or the unconfirmed one that replaces it."""
     found = machine.instances("slot")
     latest = {(writer.machine.name, port) for writer in replacers for port in writer.confirmed[-SLOTS:]}
     return {(node, port) for node, port in latest if not {(node, port), (node, port + SLOTS)}.intersection(found)}
 
 
-def value_reaches_a_returning_and_a_new_agent(writer: Machine, returning: Machine) -> None:
+def value_reaches_a_returning_and_a_new_agent(writer: WebHost, returning: WebHost) -> None:
     writer.command("kv put flag off")
     until("the first value", lambda: returning.read("renderings"), "off\n")
 
@@ -241,7 +241,7 @@ def value_reaches_a_returning_and_a_new_agent(writer: Machine, returning: Machin
     # The agent would not write a rendering that equals the file.
     write(f"{returning.name}/flag", "from before the start\n")
     write(f"{returning.name}/renderings", "")
-    new = Machine(writer.program, 5, {"templates": [FLAG_TEMPLATE]})
+    new = WebHost(writer.program, 5, {"templates": [FLAG_TEMPLATE]})
     for machine in [returning, new]:
         machine.launch()
     for machine in [returning, new]:
@@ -250,7 +250,7 @@ def value_reaches_a_returning_and_a_new_agent(writer: Machine, returning: Machin
     print("ok: a value reaches an agent that was down, and a new one")
 
 
-def await_members(machines: list[Machine]) -> None:
+def await_members(machines: list[WebHost]) -> None:
     for machine in machines:
         until(f"the members of {machine.name}", machine.statuses, {other.name: "alive" for other in machines})
 
@@ -261,8 +261,8 @@ def test(serf: str) -> None:
     write("haproxy.cfg.j2", HAPROXY_CONFIG)
     write("flag.j2", '{{ kv("flag") }}\n')
 
-    proxy = Machine(serf, 1, {"templates": [{"from": "../haproxy.cfg.j2", "to": "haproxy.cfg", "then": RELOAD}]})
-    machines = [Machine(serf, number, {"services": SERVICES, "templates": [FLAG_TEMPLATE]}) for number in [2, 3, 4]]
+    proxy = WebHost(serf, 1, {"templates": [{"from": "../haproxy.cfg.j2", "to": "haproxy.cfg", "then": RELOAD}]})
+    machines = [WebHost(serf, number, {"services": SERVICES, "templates": [FLAG_TEMPLATE]}) for number in [2, 3, 4]]
     proxy.launch()
     for machine in machines:
         for service in PORTS:

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from harness import HTTP, TIMEOUT, get, isolate, run, start, until, write
 from run import as_printed, block, pages
-from testbed.agents import Machine, await_members
+from testbed.agents import BridgedAgent, await_members
 from testbed.engines import IMAGE, Docker, Podman, private_system
 
 # The `-ttl` of the watchers, in seconds.
@@ -116,12 +116,12 @@ class Load:
 
 def start_cluster(program):
     """The first two machines of docs/three-machines.md."""
-    admin = Machine(program, 1, {"data_dir": "data", "http_addr": "0.0.0.0:7374"})
+    admin = BridgedAgent(program, 1, {"data_dir": "data", "http_addr": "0.0.0.0:7374"})
     admin.settings |= json.loads(admin.command("trust init -new n1"))
     admin.start()
     admin.command("trust role web -service=web -tag=role=web")
 
-    web = Machine(program, 2, {"data_dir": "data", "http_addr": "0.0.0.0:7374"} | json.loads(block("/etc/serf/consul-api.json")))
+    web = BridgedAgent(program, 2, {"data_dir": "data", "http_addr": "0.0.0.0:7374"} | json.loads(block("/etc/serf/consul-api.json")))
     web.settings |= json.loads(admin.command("invite n2 -role=web"))
     web.start()
     await_members([admin, web])
@@ -337,7 +337,7 @@ def test(program):
         docker.await_line("service 'shop-5:8080': removed")
         print("ok: an unhealthy container fails, and a new watcher removes one that has ended meanwhile")
 
-        alone = Machine(program, 3, {"bind": "[fd00::3]:7946", "http_addr": "0.0.0.0:7374"})
+        alone = BridgedAgent(program, 3, {"bind": "[fd00::3]:7946", "http_addr": "0.0.0.0:7374"})
         run("ip -n n3 address add fd00::3/64 dev eth0 nodad")
         alone.start()
         agent_on_ipv6_without_data_gets_services_again(alone, docker.engine, podman.engine)

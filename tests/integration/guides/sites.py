@@ -24,7 +24,7 @@ UNUSABLE = re.compile(r"decod|decompress|not supported|unknown|invalid|truncated
 LATE = re.compile(r"Refuting|Was able to connect")
 
 
-class Cluster:
+class TwoSites:
     """Three hosts in `ams`, of which the first has HAProxy. Six in `fra`, of which the last has HashiCorp's agent."""
 
     def __init__(self, serf):
@@ -187,7 +187,7 @@ def hashicorp_agent_lists_all_members(cluster):
 
 def test(serf):
     run("mount -t tmpfs none /run")
-    cluster = Cluster(serf)
+    cluster = TwoSites(serf)
     link_drops_long_datagrams(cluster)
     cluster.start()
 

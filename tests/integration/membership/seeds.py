@@ -13,7 +13,7 @@ NAME = "_serf._tcp.seeds"
 PORTS = count(8000)
 
 
-class Agent:
+class SrvAgent:
     """Each agent has another port, so a join succeeds only with the port of its record."""
 
     def __init__(self, program, name, flags=""):
@@ -71,8 +71,8 @@ def stop(*agents):
 
 
 def lookup_is_repeated_until_the_server_has_records(serf, dns):
-    seed = Agent(serf, "seed")
-    node = Agent(serf, "node", f"-retry-join=dnssrv+{NAME} -retry-interval=1h")
+    seed = SrvAgent(serf, "seed")
+    node = SrvAgent(serf, "node", f"-retry-join=dnssrv+{NAME} -retry-interval=1h")
     node.expect_log(f"seed source dnssrv+{NAME} failed: lookup {NAME}: no answer from 127.0.0.1:53: connection refused")
 
     dns.serve(zones="")
@@ -98,7 +98,7 @@ def lookup_is_repeated_until_the_server_has_records(serf, dns):
 
     # The port of an entry replaces that of the record.
     dns.serve(f"--srv-host={NAME}.second.test,127.0.0.1,1")
-    late = Agent(serf, "late", f"-retry-join=dnssrvnoa+{NAME}:{seed.port}")
+    late = SrvAgent(serf, "late", f"-retry-join=dnssrvnoa+{NAME}:{seed.port}")
     late.expect_members("late", "node", "seed")
     stop(seed, node, late)
 
@@ -109,13 +109,13 @@ def truncated_answer_comes_over_tcp_from_the_second_server(serf, dns):
     silent.process.send_signal(signal.SIGSTOP)
     configure(silent, dns)
 
-    seeds = [Agent(serf, f"seed-{number}") for number in range(2)]
+    seeds = [SrvAgent(serf, f"seed-{number}") for number in range(2)]
     gone = [f"--srv-host={NAME}.second.test,seed-0.test,{port}" for port in range(9000, 9030)]
     # One seed is at each end of the answer, so no part of it has both.
     dns.serve(" ".join([seeds[0].record(), *gone, seeds[1].record()]))
     assert " tc " in dns.dig(f"+noedns +ignore {NAME}.second.test SRV")
 
-    node = Agent(serf, "far", f"-retry-join=dnssrvnoa+{NAME} -retry-interval=1h")
+    node = SrvAgent(serf, "far", f"-retry-join=dnssrvnoa+{NAME} -retry-interval=1h")
     node.expect_log("answered: addresses=32")
     node.expect_members("far", "seed-0", "seed-1")
     stop(node, *seeds)
@@ -125,7 +125,7 @@ def truncated_answer_comes_over_tcp_from_the_second_server(serf, dns):
 
 def flaw_of_the_resolver_file_is_named(serf, dns):
     dns.stop()
-    node = Agent(serf, "alone")
+    node = SrvAgent(serf, "alone")
     for content, flaw in [
         (b"", "has no valid line"),
         (b"search a\rnameserver 127.0.0.2\r", "must be saved as ASCII"),
@@ -145,9 +145,9 @@ def flaw_of_the_resolver_file_is_named(serf, dns):
 
 
 def new_records_heal_a_split_and_replace_lost_members(serf, dns):
-    first, second, third = (Agent(serf, name) for name in ("first", "second", "third"))
+    first, second, third = (SrvAgent(serf, name) for name in ("first", "second", "third"))
     dns.serve(first.record("example"))
-    node = Agent(serf, "healer", f"-retry-join=dnssrv+{NAME}.example. -retry-interval=1s")
+    node = SrvAgent(serf, "healer", f"-retry-join=dnssrv+{NAME}.example. -retry-interval=1s")
     node.expect_members("healer", "first")
 
     dns.serve(f"{first.record('example')} {second.record('example')}")
@@ -161,13 +161,13 @@ def new_records_heal_a_split_and_replace_lost_members(serf, dns):
 
 
 def command_runs_without_a_shell(serf, _):
-    seed = Agent(serf, "target")
+    seed = SrvAgent(serf, "target")
     # The image has no /bin/sh either.
     write("no-shell", '#!/bin/sh\nexec chroot root /serf "$@"\n')
     run(f"mkdir -p root/dev && cp {serf} root/serf && cp /bin/echo root && cp -a /dev/null /dev/urandom root/dev")
     run(f"for file in {serf} /bin/echo; do ldd $file; done | grep -o '/[^ ]*' | sort -u | xargs cp -L --parents -t root")
 
-    node = Agent("./no-shell", "bare", f"'-retry-join=exec=/echo  127.0.0.1:{seed.port}' -retry-join=exec=/missing")
+    node = SrvAgent("./no-shell", "bare", f"'-retry-join=exec=/echo  127.0.0.1:{seed.port}' -retry-join=exec=/missing")
     node.expect_members("bare", "target")
     node.expect_log("seed source exec=/missing failed: cannot start /missing without /bin/sh: no such file")
     stop(seed, node)
@@ -179,10 +179,10 @@ def test(serf):
     run("mount --bind resolv.conf /etc/resolv.conf")
 
     # Its first run waits for the time limit beside the other cases. The child keeps the output open after the shell.
-    waiting = Agent(serf, "waiting")
+    waiting = SrvAgent(serf, "waiting")
     write("slow", f"#!/bin/sh\n[ -e pid ] && exec echo 127.0.0.1:{waiting.port}\n"
                   "echo asking the provider >&2\nsleep 600 &\necho $! >pid\n")
-    slow = Agent(serf, "slow", "'-retry-join=exec=./slow --token=s3cret' -retry-interval=1s")
+    slow = SrvAgent(serf, "slow", "'-retry-join=exec=./slow --token=s3cret' -retry-interval=1s")
 
     for case in [
         flaw_of_the_resolver_file_is_named,

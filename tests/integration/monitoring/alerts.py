@@ -20,7 +20,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from harness import HTTP, TIMEOUT, isolate, run, start, until, write
-from testbed.agents import Machine
+from testbed.agents import BridgedAgent
 
 ROOT = Path(__file__).resolve().parents[3]
 RULES = (ROOT / "deploy/prometheus/serf.rules.yml").read_text()
@@ -57,7 +57,7 @@ def past_alerts(job):
     return {series["metric"]["alertname"] for series in query(f'ALERTS{{job="{job}",alertstate="firing"}}[1h]')}
 
 
-class Node(Machine):
+class Node(BridgedAgent):
     def __init__(self, serf, settings):
         super().__init__(serf, next(NUMBERS), {"http_addr": "0.0.0.0:7374", "rpc_auth": os.environ["SERF_RPC_AUTH"], **settings})
 
@@ -111,7 +111,9 @@ class Job:
             until(f"the end of {name} in {self.name}", lambda name=name: self.alerts(name, labels), [])
 
 
-class Cluster(Job):
+class CaseJob(Job):
+    """The job that scrapes the cluster of one case."""
+
     def __init__(self, case, nodes):
         super().__init__(f"serf-{case.__name__}")
         self.case = case
@@ -418,7 +420,7 @@ def test(serf):
     run("ip link add switch type bridge && ip address add 10.0.0.254/24 dev switch && ip link set switch up")
     os.environ["SERF_RPC_AUTH"] = os.urandom(16).hex()
     common = {"tokens": [create_token(serf)]}
-    clusters = [Cluster(case, [Node(serf, common | settings) for settings in agents]) for case, agents in CASES.items()]
+    clusters = [CaseJob(case, [Node(serf, common | settings) for settings in agents]) for case, agents in CASES.items()]
 
     start_prometheus(clusters)
     no_job = Job(None)

@@ -14,7 +14,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from harness import UNAVAILABLE
-from web_page.agents import CLEANUP, Agent
+from web_page.agents import CLEANUP, PageAgent
 
 MODULES = ["access", "proxy", "streams", "views", "writes", "foreign_text", "accessibility", "scale"]
 
@@ -56,7 +56,7 @@ def main():
 
     for name in [name for name in os.environ if name.lower().endswith("_proxy") or name.startswith("SERF_")]:
         del os.environ[name]
-    Agent.program = arguments.serf
+    PageAgent.program = arguments.serf
     page = import_module("web_page.browser").Page()
     with tempfile.TemporaryDirectory() as directory, chdir(directory), page.driver:
         try:

@@ -22,7 +22,7 @@ from packets import (
     encrypt,
     gossip,
 )
-from testbed import agents
+from testbed.agents import BridgedAgent
 
 BRIDGE = "10.0.0.254"
 GATE_PORT = 7000
@@ -39,8 +39,8 @@ CALLS = [
 PLANTED = "MDEyMzQ1Njc4OWFiY2RlZg=="
 
 
-class Machine(agents.Machine):
-    """A machine with an agent that is set up as docs/security.md recommends."""
+class KeyringAgent(BridgedAgent):
+    """An agent that is set up as docs/security.md recommends."""
 
     def __init__(self, serf, number, key, **settings):
         files = {"data_dir": "data", "encrypt_key": key, "keyring_file": "data/keyring", "keyring_create": True}
@@ -121,14 +121,14 @@ class Gate:
         self.held.clear()
 
 
-class Cluster:
+class GatedCluster:
     """n1 runs the commands, and its calls to n3 pass the gate. n4 is excluded."""
 
     def __init__(self, serf):
         key = run(f"{serf} keygen").strip()
-        *self.members, self.newcomer = [Machine(serf, number, key) for number in [1, 2, 3, 5]]
+        *self.members, self.newcomer = [KeyringAgent(serf, number, key) for number in [1, 2, 3, 5]]
         # Its key commands get no readable response, and should not wait long for one.
-        self.outcast = Machine(serf, 4, key, gossip={"query_timeout_mult": 1})
+        self.outcast = KeyringAgent(serf, 4, key, gossip={"query_timeout_mult": 1})
         self.first = self.members[0]
         self.gate = Gate(self.first, self.members[2])
         for member in self.members:
@@ -386,7 +386,7 @@ def check_firewall(cluster):
 
 def test(serf):
     run(f"mount -t tmpfs none /run && ip link add switch up type bridge && ip address add {BRIDGE}/24 dev switch")
-    cluster = Cluster(serf)
+    cluster = GatedCluster(serf)
 
     checks = [(check_control,), (check_exclusion,), (check_restart_of_all,), (check_restarted_member,)]
     checks += [(check_killed_command, call, line) for call, line in CALLS]

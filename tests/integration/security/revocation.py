@@ -9,7 +9,7 @@ from pathlib import Path
 
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from harness import isolate, run, until
-from keys import BRIDGE, Gate, Machine, finish
+from keys import BRIDGE, Gate, KeyringAgent, finish
 from packets import FRAME_HEADER, Capture, contains
 
 # The reply with a member's public key is a JSON list of bytes. The key `S` with the proof follows it.
@@ -18,7 +18,7 @@ END_OF_PUBLIC_KEY = b"]\xa1S"
 
 def machine(program, number, invitation, **settings):
     # Without compression, the test can change a byte of a message.
-    agent = Machine(program, number, invitation["encrypt_key"], **invitation, **settings, enable_compression=False)
+    agent = KeyringAgent(program, number, invitation["encrypt_key"], **invitation, **settings, enable_compression=False)
     agent.start()
     return agent
 

@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from harness import HASHICORP, HTTP, isolate, run, until, write
-from testbed.agents import Agent, Machine, await_members
+from testbed.agents import Agent, BridgedAgent, await_members
 from testbed.dns_watch import addresses, no_answer_short
 
 SIZE = 10
@@ -33,13 +33,13 @@ RECORD = 'echo "$SERF_EVENT $SERF_USER_EVENT$SERF_QUERY_NAME" >>handled'
 RECORD_SENDER = 'echo "$SERF_EVENT $SERF_USER_EVENT$SERF_QUERY_NAME $SERF_SENDER" >>handled'
 
 
-def member(program: str, number: int, **settings: object) -> Machine:
+def member(program: str, number: int, **settings: object) -> BridgedAgent:
     defaults = {"encrypt_key": KEY, "data_dir": "data", "rpc_auth": TOKEN, "http_addr": "0.0.0.0:7380"}
-    return Machine(program, number, defaults | settings)
+    return BridgedAgent(program, number, defaults | settings)
 
 
-def hashicorp(number: int, **settings: object) -> Machine:
-    agent = Machine(HASHICORP, number, {"rpc_auth": TOKEN, "event_handlers": [RECORD], **settings})
+def hashicorp(number: int, **settings: object) -> BridgedAgent:
+    agent = BridgedAgent(HASHICORP, number, {"rpc_auth": TOKEN, "event_handlers": [RECORD], **settings})
     del agent.settings["dns_addr"]
     return agent
 

@@ -48,7 +48,7 @@ class Agent:
         return Path(self.name, file).read_text()
 
 
-class Machine(Agent):
+class BridgedAgent(Agent):
     """An agent at 10.0.0.NUMBER, in a network namespace on the bridge `switch`."""
 
     NETWORK = "10.0.0"

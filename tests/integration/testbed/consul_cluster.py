@@ -26,7 +26,7 @@ class Answer:
         return int(self.headers["X-Consul-Index"])
 
 
-class Agent:
+class ConsulApiAgent:
     """The node nNUMBER. It gossips at 10.0.0.NUMBER, and serves HTTP and DNS at 127.0.0.NUMBER.
 
     The program is Consul if its file has that name. The first node is then the only server.
@@ -101,9 +101,9 @@ class Agent:
         assert answer.status == 200, f"PUT {path} at {self.label}: {answer.status} {answer.text}"
 
 
-def start_cluster(program: str, size: int) -> list[Agent]:
+def start_cluster(program: str, size: int) -> list[ConsulApiAgent]:
     """Returns when each agent lists all nodes as healthy."""
-    agents = [Agent(program, number) for number in range(1, size + 1)]
+    agents = [ConsulApiAgent(program, number) for number in range(1, size + 1)]
     agents[0].start()
     until("the first node", lambda: len(agents[0].get("health/state/passing")), 1)
 

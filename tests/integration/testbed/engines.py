@@ -1,4 +1,4 @@
-"""Docker and Podman for the tests that `harness.isolate` runs. Each has its own socket and folders, and runs on a `Machine`."""
+"""Docker and Podman for the tests that `harness.isolate` runs. Each has its own socket and folders, and runs on a `BridgedAgent`."""
 
 import json
 import os

@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from harness import HASHICORP, HTTP, TIMEOUT, get, isolate, run, start, until, write
-from testbed.agents import Agent, Machine, await_members
+from testbed.agents import Agent, BridgedAgent, await_members
 from testbed.dns_watch import addresses, no_answer_short
 
 # How often the whole cluster restarts, and how often four of five agents do.
@@ -298,7 +298,7 @@ def other_agents_stay_members(program: str) -> None:
 def power_loss_ends_a_pause(program: str) -> None:
     run("mount -t tmpfs none /run && ip link add switch type bridge && ip address add 10.0.0.100/24 dev switch && ip link set switch up")
     settings = {"retry_join": ["10.0.0.1"], "services": [{"name": "web", "port": 80}]}
-    agents: list[Agent] = [Machine(program, number, dict(settings)) for number in range(1, 5)]
+    agents: list[Agent] = [BridgedAgent(program, number, dict(settings)) for number in range(1, 5)]
     with running(agents):
         until("the instances", lambda: addresses("10.0.0.1", WEB), 4)
         with no_answer_short(["10.0.0.1", "10.0.0.2", "10.0.0.3"], WEB, 4):

@@ -17,7 +17,7 @@ from testbed.agents import Agent, await_members
 PADDING = "x" * 5000
 
 
-class Cluster:
+class RollbackScenario:
     """Three running agents, a fourth that is absent, and the state that they have confirmed."""
 
     def __init__(self, program, first_number, has_roles):
@@ -179,7 +179,7 @@ def install(agent, program):
 
 def back_and_forward(new, old, first_number, stop, has_roles):
     label = f"{stop.name if stop else 'serf restart'}, {'with' if has_roles else 'without'} roles"
-    cluster = Cluster(new, first_number, has_roles)
+    cluster = RollbackScenario(new, first_number, has_roles)
     cluster.start()
 
     for program in [old, new]:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from consul_script import Difference, Record, Script, objects, replace
 from harness import run, until, write
-from testbed.consul_cluster import WEB_PORT, Agent
+from testbed.consul_cluster import WEB_PORT, ConsulApiAgent
 
 PASSING = {"TTL": "10m", "Status": "passing"}
 
@@ -131,7 +131,7 @@ def aliases(s: Script) -> None:
         s.put(f"agent/service/deregister/{name}")
 
 
-def first_result(agent: Agent, id: str) -> str:
+def first_result(agent: ConsulApiAgent, id: str) -> str:
     def has_result() -> bool:
         check = agent.get("agent/checks")[id]
         return check["Status"] == "passing" or check["Output"] not in ("", "no result yet")
@@ -140,7 +140,7 @@ def first_result(agent: Agent, id: str) -> str:
     return agent.get("agent/checks")[id]["Status"]
 
 
-def configure(agent: Agent, definitions: Record) -> None:
+def configure(agent: ConsulApiAgent, definitions: Record) -> None:
     """Gives the agent these services and checks, and Consul its default delay of outputs."""
     path = Path(f"{agent.label}.json")
     settings = json.loads(path.read_text())

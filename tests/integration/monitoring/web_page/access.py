@@ -6,7 +6,7 @@ from pathlib import Path
 
 from harness import until
 
-from .agents import KEY, Agent
+from .agents import KEY, PageAgent
 
 SET_HIDDEN = """
     Object.defineProperty(document, "hidden", { value: arguments[0], configurable: true });
@@ -24,7 +24,7 @@ def public_listener_is_read_only(page):
     if [name for _, name in socket.if_nameindex()] != ["lo"]:
         print("skipped: public_listener_is_read_only: it needs a network namespace")
         return "not run"
-    agent = Agent("public-1", http_addr="0.0.0.0:7374", services=[{"name": "web", "port": 80}])
+    agent = PageAgent("public-1", http_addr="0.0.0.0:7374", services=[{"name": "web", "port": 80}])
     agent.command("kv", "put", "flag", "on")
 
     page.open(agent, "members")
@@ -43,7 +43,7 @@ def public_listener_is_read_only(page):
 
 def token_is_required_and_not_stored(page):
     token = "sécret-0123456789"
-    page.open(Agent("vault-1", rpc_auth=token), "members", "Not connected")
+    page.open(PageAgent("vault-1", rpc_auth=token), "members", "Not connected")
     assert page.focused() == "Token" and not page.texts("nav, table")
     page.submit("Token", "wrong")
     page.shows(".status", "wrong token")
@@ -60,7 +60,7 @@ def token_is_required_and_not_stored(page):
 
 
 def page_reconnects_after_restart(page):
-    agent = Agent("solo-1")
+    agent = PageAgent("solo-1")
     page.open(agent, "members")
     agent.crash()
     page.shows("[role=alert]", "The data is stale")
@@ -77,7 +77,7 @@ def page_reconnects_after_restart(page):
 
 
 def page_is_stale_while_its_agent_hangs(page):
-    agent = Agent("solo-1")
+    agent = PageAgent("solo-1")
     page.open(agent)
     # The state lasts only until the request times out.
     page.script(RECORD_TITLES)
@@ -92,7 +92,7 @@ def page_is_stale_while_its_agent_hangs(page):
 
 
 def four_visible_windows_stay_current(page):
-    agent = Agent("lb-1")
+    agent = PageAgent("lb-1")
     first = page.driver.current_window_handle
     windows = []
     for _ in range(4):
@@ -121,7 +121,7 @@ def four_visible_windows_stay_current(page):
 
 
 def idle_page_reads_no_members_and_hidden_tab_does_not_poll(page):
-    agent = Agent("lb-1")
+    agent = PageAgent("lb-1")
     page.open(agent)
     page.shows("h1", "All members are healthy")
     page.script(RECORD_REQUESTS)
@@ -142,7 +142,7 @@ def idle_page_reads_no_members_and_hidden_tab_does_not_poll(page):
 
 
 def many_tabs_leave_connections_free(page):
-    agent = Agent("lb-1", services=[{"name": "web", "port": 80}])
+    agent = PageAgent("lb-1", services=[{"name": "web", "port": 80}])
     first = page.driver.current_window_handle
     for _ in range(7):
         page.driver.switch_to.new_window("tab")
@@ -158,25 +158,25 @@ def many_tabs_leave_connections_free(page):
 
 
 def warning_shows_that_plain_messages_are_possible(page):
-    page.open(Agent("plain"))
+    page.open(PageAgent("plain"))
     page.shows("#encryption", "not encrypted", "serf keygen")
-    page.open(Agent("partial", encrypt_key=KEY, gossip={"gossip_verify_incoming": False}))
+    page.open(PageAgent("partial", encrypt_key=KEY, gossip={"gossip_verify_incoming": False}))
     page.shows("#encryption", "still allows unencrypted messages", "gossip_verify_incoming")
-    page.open(Agent("encrypted", encrypt_key=KEY))
+    page.open(PageAgent("encrypted", encrypt_key=KEY))
     page.shows("header", "encrypted")
     assert not page.texts("#encryption")
 
 
 def warning_names_a_failing_template(page):
     Path("list.j2").write_text("text")
-    page.open(Agent("lb-1", templates=[{"from": "list.j2", "to": "<b>list", "check": "false"}]))
+    page.open(PageAgent("lb-1", templates=[{"from": "list.j2", "to": "<b>list", "check": "false"}]))
     page.shows(".banner", "<b>list fails", "Its check rejects", "serf doctor")
 
 
 def agent_without_its_cluster_does_not_look_like_an_empty_one(page):
-    seed = Agent("web-1", services=[{"name": "web", "port": 80}])
+    seed = PageAgent("web-1", services=[{"name": "web", "port": 80}])
     seed.crash()
-    page.open(Agent("lb-1", retry_join=[seed.ip], retry_interval="1s"))
+    page.open(PageAgent("lb-1", retry_join=[seed.ip], retry_interval="1s"))
     page.shows("#incomplete", "does not know its cluster yet")
     page.shows("h1", "Waiting for the cluster")
     page.shows(".empty", "Services are not known yet")

@@ -2,7 +2,7 @@
 
 from harness import until
 
-from .agents import Agent
+from .agents import PageAgent
 from .foreign_text import VIEWS, hostile_member
 
 NAMED_ROLES = ["button", "checkbox", "combobox", "form", "group", "link", "navigation", "region", "searchbox", "spinbutton",
@@ -27,9 +27,9 @@ TOO_WIDE = """return [...document.querySelectorAll("header > *, .banner, .headin
 
 
 def all_views_have_names_and_contrast_and_fit_a_narrow_screen(page):
-    local = Agent("lb-1", services=[{"name": "api", "port": 9000}])
+    local = PageAgent("lb-1", services=[{"name": "api", "port": 9000}])
     hostile_member(local)
-    web = Agent("web-1", local, services=[{"name": "web", "port": 80}])
+    web = PageAgent("web-1", local, services=[{"name": "web", "port": 80}])
     until("the service of web-1", lambda: b'"web"' in local.request("GET v1/services"))
     web.crash()
     page.open(local, "values")

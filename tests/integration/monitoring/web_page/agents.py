@@ -29,7 +29,7 @@ def example(page, language):
     return text.split(f"```{language}\n")[1].split("```")[0]
 
 
-class Agent:
+class PageAgent:
     program = None
 
     def __init__(self, name, join=None, **config):
@@ -92,7 +92,7 @@ def behind_relay(name, join, **config):
 
     relay = CLEANUP.enter_context(socket.socket(type=socket.SOCK_DGRAM))
     relay.bind((next(ADDRESSES), 7946))
-    agent = Agent(name, join, advertise=f"{relay.getsockname()[0]}:7946", **config)
+    agent = PageAgent(name, join, advertise=f"{relay.getsockname()[0]}:7946", **config)
     threading.Thread(target=forward, daemon=True).start()
     return agent
 

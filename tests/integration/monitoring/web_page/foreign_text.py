@@ -5,7 +5,7 @@ from urllib.parse import quote
 
 from harness import TIMEOUT, write
 
-from .agents import Agent
+from .agents import PageAgent
 
 MARKUP = "<img src=x onerror=window.attacked=1></script><script>window.attacked=1</script>"
 HOSTILE = MARKUP + "\u202e\u2028\x1b"
@@ -18,7 +18,7 @@ def hostile_member(join):
     check = {"run": f"echo '{MARKUP}'; false", "every": "500ms"}
     service = {"name": "web", "port": 80, "tags": [MARKUP], "meta": {"note": MARKUP}, "checks": [check]}
     tags = {HOSTILE: HOSTILE, "failing": HOSTILE, "__proto__": "x"}
-    agent = Agent(HOSTILE, join, tags=tags, services=[service], event_handlers=["query=cat"])
+    agent = PageAgent(HOSTILE, join, tags=tags, services=[service], event_handlers=["query=cat"])
     agent.put(MARKUP, f"{MARKUP}\u202e".encode())
     return agent
 
@@ -30,7 +30,7 @@ def assert_inert(page):
 
 
 def hostile_text_stays_text(page):
-    hostile = hostile_member(Agent("lb-1"))
+    hostile = hostile_member(PageAgent("lb-1"))
     page.open(hostile)
     hostile.request("PUT v1/local/drain")
     hostile.fire(HOSTILE, f"{HOSTILE}\n\ndata: x".encode())
@@ -75,7 +75,7 @@ def hostile_text_stays_text(page):
 def free_names_stay_text(page):
     service = {"name": HOSTILE, "id": f"?#{HOSTILE}", "address": f"http://{HOSTILE}", "tags": ["", ""], "check": {"ttl": "10m"}}
     write("consul.d/service.json", json.dumps({"service": service}))
-    page.open(Agent("lb-1", consul_config_dir="consul.d"))
+    page.open(PageAgent("lb-1", consul_config_dir="consul.d"))
 
     for view, selector, text in [
         ("", ".service h3", ESCAPED),
@@ -91,7 +91,7 @@ def free_names_stay_text(page):
 
 
 def hostile_url_stays_text(page):
-    page.open(Agent("lb-1"))
+    page.open(PageAgent("lb-1"))
     text = quote(HOSTILE)
     for view in "", "services", "members", "map", "values", "activity", "constructor", text:
         for subject in "", text, "%", "javascript:attacked=1":

@@ -4,7 +4,7 @@ import json
 import sys
 from pathlib import Path
 
-from .agents import CLEANUP, Agent
+from .agents import CLEANUP, PageAgent
 
 sys.path.append(str(Path(__file__).resolve().parents[4] / "benches"))
 from simulated_cluster import SimulatedCluster
@@ -48,7 +48,7 @@ class LargeCluster:
         self.simulation = SimulatedCluster(members)
         CLEANUP.callback(self.simulation.close)
         seed = f"{self.simulation.seed.ip}:{self.simulation.port}"
-        self.agent = Agent("lb-1", retry_join=[seed], profile="lan", gossip={}, tags={"role": "lb", "zone": "a", "rack": "r0"})
+        self.agent = PageAgent("lb-1", retry_join=[seed], profile="lan", gossip={}, tags={"role": "lb", "zone": "a", "rack": "r0"})
 
     def answer(self):
         """Until this call, the join of the agent waits."""

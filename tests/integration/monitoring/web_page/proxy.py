@@ -8,7 +8,7 @@ from urllib.request import Request
 
 from harness import HTTP, TIMEOUT, start, until
 
-from .agents import CLEANUP, Agent, example
+from .agents import CLEANUP, PageAgent, example
 from .browser import PROXY_HOST
 
 BLOCK = example("reference/web-ui.md", "nginx")
@@ -48,7 +48,7 @@ def create_value(page, key):
 
 
 def nginx_without_a_token_only_reads(page):
-    agent = Agent("lb-1")
+    agent = PageAgent("lb-1")
     agent.put("flag", b"on")
     assert Nginx(agent, allowed="10.0.0.0/24").status("GET v1/kv") == 403
 
@@ -74,7 +74,7 @@ def nginx_without_a_token_only_reads(page):
 
 
 def nginx_with_a_token_writes(page):
-    agent = Agent("rack/lb-1", rpc_auth="secret-0123456789")
+    agent = PageAgent("rack/lb-1", rpc_auth="secret-0123456789")
     nginx = Nginx(agent)
     assert [nginx.status("PUT v1/kv/new"), nginx.status("GET v1/kv")] == [401, 401]
     assert nginx.status("PUT v1/kv/a%2F..%2Fb", Authorization=f"Bearer {agent.token}") == 200
@@ -95,7 +95,7 @@ def nginx_with_a_token_writes(page):
 
 def nginx_takes_a_password_from_the_url(page):
     Path("passwords").write_text("wall:{PLAIN}screen\n")
-    nginx = Nginx(Agent("lb-1"), f"auth_basic serf; auth_basic_user_file passwords; {BLOCK}")
+    nginx = Nginx(PageAgent("lb-1"), f"auth_basic serf; auth_basic_user_file passwords; {BLOCK}")
     assert nginx.status("GET v1/kv") == 401
 
     page.open(SimpleNamespace(url=nginx.url.replace("//", "//wall:screen@")), "members")
@@ -105,7 +105,7 @@ def nginx_takes_a_password_from_the_url(page):
 
 
 def nginx_with_its_defaults_causes_a_warning(page):
-    agent = Agent("lb-1")
+    agent = PageAgent("lb-1")
     nginx = Nginx(agent, "location /serf/ { proxy_pass http://127.0.0.1:7374/; }")
     page.open(nginx)
     page.shows("#exposed", "accepts writes", "Host: proxy.localhost")

@@ -8,7 +8,7 @@ from pathlib import Path
 from harness import until
 from selenium.webdriver import Keys
 
-from .agents import Agent
+from .agents import PageAgent
 from .large_cluster import LargeCluster
 
 RUNS = 5
@@ -84,7 +84,7 @@ def thousand_members_load_and_show_a_failure(page):
 
 
 def long_lists_are_bounded(page):
-    agent = Agent("lb-1")
+    agent = PageAgent("lb-1")
     page.open(agent, "members")
     # Only the member list is simulated.
     page.script("""

@@ -7,7 +7,7 @@ import time
 
 from PIL import Image
 
-from .agents import CLEANUP, KEY, Agent, Health, behind_relay
+from .agents import CLEANUP, KEY, Health, PageAgent, behind_relay
 from .large_cluster import LargeCluster
 
 # The page shows no exact time for a problem that begins this soon after a join.
@@ -33,9 +33,9 @@ def shoot(page, directory, prefix, views):
 
 
 def three(page):
-    local = Agent("node-1", services=[{"name": "web", "port": 80}])
+    local = PageAgent("node-1", services=[{"name": "web", "port": 80}])
     for name in "node-2", "node-3":
-        Agent(name, local, services=[{"name": "web", "port": 80}, {"name": "redis", "port": 6379}])
+        PageAgent(name, local, services=[{"name": "web", "port": 80}, {"name": "redis", "port": 6379}])
     page.open(local)
     page.shows(".service", "web 3 of 3")
     return {"overview": "", "members": "members", "values": "values", "send": "send"}
@@ -56,7 +56,7 @@ def forty(page):
     for role, (count, names) in roles.items():
         for number in range(1, count + 1):
             node = f"{role}-{number}"
-            start = behind_relay if node == "worker-4" else Agent
+            start = behind_relay if node == "worker-4" else PageAgent
             agents[node] = start(node, agents.get("lb-1"), profile="lan", encrypt_key=KEY,
                                  gossip={"suspicion_mult": 25, "suspicion_max_timeout_mult": 1},
                                  tags={"role": role, "zone": f"eu-{'abc'[number % 3]}"},

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from harness import start, until
 
-from .agents import CLEANUP, Agent, example
+from .agents import CLEANUP, PageAgent, example
 
 FOLLOW = """
     window.seen = arguments[0].map((url) => {
@@ -20,9 +20,9 @@ FOLLOW = """
 
 
 def applications_follow_changes_through_restarts(page):
-    seed = Agent("web-1", services=[{"name": "web", "port": 80}])
+    seed = PageAgent("web-1", services=[{"name": "web", "port": 80}])
     seed.put("flags/a", b"on")
-    agent = Agent("app-1", retry_join=[seed.ip], retry_interval="1s")
+    agent = PageAgent("app-1", retry_join=[seed.ip], retry_interval="1s")
 
     Path("watch.py").write_text(example("reference/http-api.md", "python").replace("127.0.0.1", agent.ip))
     CLEANUP.callback(CLEANUP.enter_context(start("watch", f"{sys.executable} -u watch.py")).kill)

@@ -7,7 +7,7 @@ from urllib.request import Request
 from harness import HTTP, until
 from selenium.webdriver import Keys
 
-from .agents import ADDRESSES, Agent, Health, behind_relay
+from .agents import ADDRESSES, Health, PageAgent, behind_relay
 
 
 def services_show_the_reason_for_each_missing_instance(page):
@@ -17,9 +17,9 @@ def services_show_the_reason_for_each_missing_instance(page):
     def web(number):
         check = {"http": f"{health}/{number}", "every": "500ms", "falls": 1}
         service = {"name": "web", "port": 80, "tags": [f"v{number}"], "meta": {"team": "shop"}, "checks": [check]}
-        return Agent(f"web-{number}", local, services=[service, {"name": "api", "port": 9000}])
+        return PageAgent(f"web-{number}", local, services=[service, {"name": "api", "port": 9000}])
 
-    local = Agent("lb-1")
+    local = PageAgent("lb-1")
     page.open(local)
     page.shows(".empty", "No services yet")
     members = [web(number) for number in range(1, 5)]
@@ -61,13 +61,13 @@ def services_show_the_reason_for_each_missing_instance(page):
 
 def list_follows_the_members_and_search_is_in_the_url(page):
     broken = set()
-    local = Agent("lb-1")
+    local = PageAgent("lb-1")
     page.open(local, "members")
     page.lists("lb-1")
-    web = Agent("web-1", local, tags={"role": "web"})
+    web = PageAgent("web-1", local, tags={"role": "web"})
     check = {"name": "http", "http": f"{Health.serve(broken=broken)}/", "every": "500ms", "falls": 1}
-    mail = Agent("web-2", local, tags={"role": "webmail"}, checks=[check])
-    worker = Agent("worker-1", local)
+    mail = PageAgent("web-2", local, tags={"role": "webmail"}, checks=[check])
+    worker = PageAgent("worker-1", local)
     page.shows(".counts", "4 healthy")
     page.shows("tbody tr", f"web-1 healthy {web.ip}:7946 role=web")
     page.shows("td:last-child", " ms")
@@ -118,8 +118,8 @@ def list_follows_the_members_and_search_is_in_the_url(page):
 def list_follows_reachability_without_an_event(page):
     # The suspicion outlasts the test.
     gossip = {"suspicion_mult": 1000}
-    local = Agent("edge-1", gossip=gossip)
-    Agent("edge-2", local, gossip=gossip)
+    local = PageAgent("edge-1", gossip=gossip)
+    PageAgent("edge-2", local, gossip=gossip)
     silent = behind_relay("edge-3", local, gossip=gossip)
     page.open(local, "members")
     page.shows(".counts", "3 healthy")
@@ -134,7 +134,7 @@ def list_follows_reachability_without_an_event(page):
 
 
 def unknown_kind_of_change_appears_with_its_word(page):
-    agent = Agent("lb-1")
+    agent = PageAgent("lb-1")
     page.open(agent, "activity")
     # No agent has such an entry yet.
     page.script("""
@@ -146,7 +146,7 @@ def unknown_kind_of_change_appears_with_its_word(page):
 
 
 def changes_that_follow_others_closely_are_not_misreported(page):
-    local = Agent("lb-1", checks=[{"name": "disk", "run": "exit 2"}])
+    local = PageAgent("lb-1", checks=[{"name": "disk", "run": "exit 2"}])
     for command in ["register -name=web -port=80 -ttl=1h", "deregister web", "register -name=web -port=81 -ttl=1h",
                     "fail web", "register -name=web -port=81"]:
         local.command("services", *command.split())
@@ -162,7 +162,7 @@ def changes_that_follow_others_closely_are_not_misreported(page):
 
 def reason_of_a_drain_is_shown(page):
     consul = f"{next(ADDRESSES)}:8500"
-    page.open(Agent("lb-1", services=[{"name": "web", "port": 80}], consul_addr=consul))
+    page.open(PageAgent("lb-1", services=[{"name": "web", "port": 80}], consul_addr=consul))
 
     for path, reason in ("service/maintenance/web", "upgrade"), ("maintenance", "new-disk"):
         HTTP.open(Request(f"http://{consul}/v1/agent/{path}?enable=true&reason={reason}", method="PUT")).close()
@@ -170,8 +170,8 @@ def reason_of_a_drain_is_shown(page):
 
 
 def version_of_a_member_is_shown(page):
-    local = Agent("lb-1")
-    Agent("web-1", local)
+    local = PageAgent("lb-1")
+    PageAgent("web-1", local)
     version = json.loads(local.request("GET v1/summary"))["version"]
     page.open(local, "members")
     page.lists(version, version, selector=".version")
@@ -180,7 +180,7 @@ def version_of_a_member_is_shown(page):
 
 
 def entries_from_before_a_restart_keep_their_times(page):
-    agent = Agent("lb-1")
+    agent = PageAgent("lb-1")
     page.open(agent, "activity")
     # Only the history is simulated.
     page.script("""
@@ -196,9 +196,9 @@ def entries_from_before_a_restart_keep_their_times(page):
 
 
 def map_groups_by_site_and_a_lost_site_has_one_notice(page):
-    local = Agent("lb-1", site="ams")
+    local = PageAgent("lb-1", site="ams")
     for name in "web-1", "web-2":
-        Agent(name, local, site="fra")
+        PageAgent(name, local, site="fra")
     page.open(local, "map")
     page.lists("ams 1", "fra 2", selector=".map h3")
 
@@ -222,7 +222,7 @@ def map_groups_by_site_and_a_lost_site_has_one_notice(page):
 
 def service_shows_weights_and_their_shares(page):
     weights = {"blue": 9, "green": 1}
-    agent = Agent("web-1", services=[{"name": "web", "id": name, "tags": [name], "port": 80, "weight": weight}
+    agent = PageAgent("web-1", services=[{"name": "web", "id": name, "tags": [name], "port": 80, "weight": weight}
                                      for name, weight in weights.items()])
     page.open(agent, "services/web")
     page.lists("9 · 90 %", "1 · 10 %", selector=".weight")
@@ -234,9 +234,9 @@ def service_shows_weights_and_their_shares(page):
 
 
 def state_from_before_the_start_has_no_exact_time(page):
-    member = Agent("web-1", services=[{"name": "web", "port": 80, "checks": [{"ttl": "1h"}]}])
+    member = PageAgent("web-1", services=[{"name": "web", "port": 80, "checks": [{"ttl": "1h"}]}])
     member.request("PUT v1/local/services/web/fail?note=down")
-    page.open(Agent("lb-1", member))
+    page.open(PageAgent("lb-1", member))
     page.shows(".problems li", "Check ttl not passing", "or earlier")
 
     def has_exact_time():
@@ -249,7 +249,7 @@ def state_from_before_the_start_has_no_exact_time(page):
 
 
 def slash_moves_to_the_search(page):
-    page.open(Agent("lb-1"), "values")
+    page.open(PageAgent("lb-1"), "values")
     page.shows(".empty", "No shared values yet")
     page.press("/", "a/b")
     assert (page.focused(), page.fragment()) == ("Search values", "#/values?q=a%2Fb")

@@ -5,13 +5,13 @@ from urllib.parse import quote
 from harness import until
 from selenium.webdriver import Keys
 
-from .agents import Agent
+from .agents import PageAgent
 
 
 def query_shows_responses_of_matching_members(page):
-    local = Agent("lb-1")
+    local = PageAgent("lb-1")
     for name, role in ("web-1", "web"), ("web-2", "webmail"):
-        Agent(name, local, tags={"role": role}, event_handlers=["query:echo=cat"])
+        PageAgent(name, local, tags={"role": role}, event_handlers=["query:echo=cat"])
     page.open(local, "send")
 
     page.fill("Query name", "echo")
@@ -25,7 +25,7 @@ def query_shows_responses_of_matching_members(page):
 
 
 def event_is_fired_or_error_is_shown(page):
-    page.open(Agent("lb-1"), "send")
+    page.open(PageAgent("lb-1"), "send")
     page.fill("Event name", "deploy")
     page.submit("Event payload", "v1.2.3")
     page.shows(".timeline li", "Event deploy v1.2.3")
@@ -35,7 +35,7 @@ def event_is_fired_or_error_is_shown(page):
 
 
 def events_are_bounded_and_can_be_paused(page):
-    agent = Agent("lb-1")
+    agent = PageAgent("lb-1")
     page.open(agent, "activity")
     for number in range(210):
         agent.fire(f"flood-{number}")
@@ -55,8 +55,8 @@ def events_are_bounded_and_can_be_paused(page):
 
 
 def values_are_browsed_and_followed(page):
-    local = Agent("lb-1")
-    other = Agent("lb-2", local)
+    local = PageAgent("lb-1")
+    other = PageAgent("lb-2", local)
     page.open(local, "values")
     page.shows(".empty", "No shared values yet")
 
@@ -79,7 +79,7 @@ def values_are_browsed_and_followed(page):
 
 
 def values_are_created_edited_and_deleted(page):
-    agent = Agent("lb-1")
+    agent = PageAgent("lb-1")
     flags = 2**64 - 1
     agent.put("limit", b"10", flags)
     page.open(agent, "values/limit")
@@ -112,8 +112,8 @@ def values_are_created_edited_and_deleted(page):
 
 def other_member_is_drained_with_a_reason_and_returns(page):
     name, reason = "web/1?#%", "<b>disk</b> & fan+1"
-    local = Agent("lb-1")
-    other = Agent(name, local, services=[{"name": "web", "port": 80}])
+    local = PageAgent("lb-1")
+    other = PageAgent(name, local, services=[{"name": "web", "port": 80}])
     page.open(local, f"members/{quote(name, safe='')}")
     page.lists("web")
 
@@ -142,8 +142,8 @@ def other_member_is_drained_with_a_reason_and_returns(page):
 
 
 def one_service_is_drained_with_a_reason_and_returns(page):
-    local = Agent("lb-1")
-    other = Agent("web-1", local, services=[{"name": "web", "id": "web-a", "port": 80}, {"name": "api", "port": 9000}])
+    local = PageAgent("lb-1")
+    other = PageAgent("web-1", local, services=[{"name": "web", "id": "web-a", "port": 80}, {"name": "api", "port": 9000}])
     page.open(local, "services/web")
     page.lists("web-1 web-a")
 
