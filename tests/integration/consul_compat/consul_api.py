@@ -299,7 +299,7 @@ def refused(s: Script) -> None:
 
 def failed_member(s: Script) -> None:
     index = s.index("health/service/db")
-    s.second.kill()
+    s.second.stop()
     until("the failure", lambda: s.first.get("health/service/db?passing"), [])
 
     s.note("a failure raises the index", s.index("health/service/db") > index)
@@ -316,7 +316,7 @@ def play(program: str, parts: list[Callable[[Script], None]]) -> list[tuple[str,
     for part in parts:
         part(script)
     for agent in script.agents:
-        agent.kill()
+        agent.stop()
         shutil.rmtree(agent.label)
     return script.records
 

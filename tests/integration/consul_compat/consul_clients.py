@@ -170,10 +170,10 @@ def never_empty(probes: Probes) -> Iterator[None]:
 
 def restart_before_peers_answer(agent: ConsulApiAgent, peers: list[ConsulApiAgent]) -> None:
     """The peers are paused during the start, so that clients reach an agent that has no catalog."""
-    agent.kill()
+    agent.stop()
     for peer in peers:
         peer.process.send_signal(signal.SIGSTOP)
-    agent.start()
+    agent.launch()
     until("the listener", lambda: socket.create_connection((agent.host, 8500)).close(), None)
 
     for path, wanted in ("health/service/web", '"n1"'), ("catalog/services", '"web"'), ("kv/traefik?recurse", "traefik/"):
@@ -228,7 +228,7 @@ def clients_follow_the_cluster(agents: list[ConsulApiAgent]) -> None:
     follow("a drain", [stable, crashing])
     assert "upgrade" in consul_command(drained, "maint")
 
-    crashing.kill()
+    crashing.stop()
     follow("a crash", [stable])
     assert member_statuses(own) == {agent.name: "failed" if agent is crashing else "alive" for agent in agents}
 
@@ -328,8 +328,8 @@ def change_answers_only_its_queries(agent: ConsulApiAgent) -> None:
 
 def clients_use_tls(agent: ConsulApiAgent) -> None:
     """Each reload gives the agent a new certificate, whose key has another format."""
-    settings = Path(f"{agent.label}.json")
-    settings.write_text(json.dumps(json.loads(settings.read_text()) | {"tls_cert_file": "cert.pem", "tls_key_file": "key.pem"}))
+    agent.settings |= {"tls_cert_file": "cert.pem", "tls_key_file": "key.pem"}
+    agent.write_config()
     consul = f"CONSUL_HTTP_ADDR=https://{agent.address} CONSUL_CACERT=cert.pem consul"
     curl = f"curl -s -o /dev/null -w '%{{http_code}}' --cacert cert.pem https://{agent.host}:7374/healthz || true"
 
@@ -354,8 +354,8 @@ def token_limits_the_command(program: str) -> None:
     token = json.loads(run(f"{program} token ci -value='app/*' -format=json"))
     agent = ConsulApiAgent(program, 9)
     alone = {"node_name": agent.name, "rpc_auth": "the-secret-of-rpc-auth", "tokens": [token["entry"]]}
-    write(f"{agent.label}.json", json.dumps(agent.serf_settings() | alone))
-    agent.start()
+    agent.settings = agent.serf_settings() | alone
+    agent.launch()
     until("the agent with tokens", lambda: agent.send("GET", "agent/self").status, 403)
 
     flag = f"-token={token['secret']}"

@@ -103,7 +103,7 @@ def start_sites(program: str) -> list[ConsulApiAgent]:
     """Returns when the first agent lists the nodes of both sites as healthy, with their metadata."""
     agents: list[ConsulApiAgent] = [SiteAgent(program, number, site) for site, numbers in SITES.items() for number in numbers]
     for agent in agents:
-        agent.start()
+        agent.launch()
 
     first = agents[0]
     for site, numbers in SITES.items():
@@ -197,7 +197,7 @@ def play(program: str) -> list[tuple[str, Record]]:
         part(script)
 
     for agent in script.agents:
-        agent.kill()
+        agent.stop()
     return script.records
 
 

@@ -143,9 +143,9 @@ def nomad_job(local, remote):
         remote.put("kv/shop/mode", f"sale-{number}")
     until("the template with the last value", rendered, "sale-19: 10.0.0.2:5432")
 
-    local.kill()
+    local.stop()
     remote.put("kv/shop/mode", "closed")
-    local.start()
+    local.launch()
     until("the template after a restart of the agent", rendered, "closed: 10.0.0.2:5432")
     print("ok: its template follows services and values, also across a restart of the agent")
 

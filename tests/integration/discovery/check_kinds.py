@@ -1,13 +1,11 @@
 #!/usr/bin/env python3
 """Tests gRPC checks with the real server, and the keys of checks that Consul 1.7.3 lacks. See ../README.md."""
 
-import json
 import os
 import socket
 import sys
-from pathlib import Path
 
-from harness import TIMEOUT, isolate, run, until, write
+from harness import TIMEOUT, isolate, run, until
 from testbed.check_servers import GrpcServer, ScriptedServer, make_certificate
 from testbed.consul_cluster import ConsulApiAgent
 
@@ -114,8 +112,8 @@ def changing_server(agent):
     server = GrpcServer(19113, "trusted")
     expect_all("passing")
 
-    agent.kill()
-    agent.start()
+    agent.stop()
+    agent.launch()
     expect_all("passing")
     server.stop()
     expect_all("critical")
@@ -141,10 +139,8 @@ def test(serf):
     agent = ConsulApiAgent(serf, 1)
     native = {"grpc": "127.0.0.1:19113/up", "grpc_tls": True, "server_name": "cert.test", "tls_ca_file": "trusted.pem",
               "every": "100ms", "timeout": "1s", "falls": 1}
-    settings = json.loads(Path(f"{agent.label}.json").read_text())
-    settings |= {"checks": [{"name": "of-node", **native}], "services": [{"name": "of-file", "port": 1, "checks": [native]}]}
-    write(f"{agent.label}.json", json.dumps(settings))
-    agent.start()
+    agent.settings |= {"checks": [{"name": "of-node", **native}], "services": [{"name": "of-file", "port": 1, "checks": [native]}]}
+    agent.launch()
     until("the agent", lambda: "of-file" in agent.get("catalog/services"))
 
     for part in single_attempts, datagrams, command, changing_server:

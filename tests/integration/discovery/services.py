@@ -16,7 +16,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness import HTTP, get, isolate, run, start, until, write
-from testbed.agents import BridgedAgent
+from testbed.agents import BridgedAgent, await_members
 
 TOKEN = "token-of-the-test"
 PORTS = {"web": 8080, "api": 9000}
@@ -248,11 +248,6 @@ def value_reaches_a_returning_and_a_new_agent(writer: WebHost, returning: WebHos
         until(f"the value at {machine.name}", lambda it=machine: "on\n" in it.read("renderings"))
         assert machine.read("renderings") == machine.read("flag") == "on\n", machine.read("renderings")
     print("ok: a value reaches an agent that was down, and a new one")
-
-
-def await_members(machines: list[WebHost]) -> None:
-    for machine in machines:
-        until(f"the members of {machine.name}", machine.statuses, {other.name: "alive" for other in machines})
 
 
 def test(serf: str) -> None:

@@ -10,8 +10,9 @@ import sys
 from pathlib import Path
 
 from harness import until, write
+from testbed.agents import COMMAND_TIMEOUT
 from testbed.cases import addresses, case, expect, expect_to_stay, kill, run_cases
-from testbed.machine import COMMAND_TIMEOUT, Machine
+from testbed.machine import Machine
 from testbed.trust import (
     expect_cluster,
     invitation_id,

@@ -2,24 +2,28 @@
 """Runs `dnssrv+NAME` with dnsmasq, and `exec=COMMAND` at its time limit and without a shell. See ../README.md."""
 
 import signal
-import subprocess
 import sys
 from itertools import count
 from pathlib import Path
 
 from harness import isolate, run, start, statuses, until, write
+from testbed.agents import Agent
 
 NAME = "_serf._tcp.seeds"
 PORTS = count(8000)
 
 
-class SrvAgent:
+class SrvAgent(Agent):
     """Each agent has another port, so a join succeeds only with the port of its record."""
 
+    HAS_OWN_DIRECTORY = False
+
     def __init__(self, program, name, flags=""):
-        self.name, self.port, self.program = name, next(PORTS), program
-        self.rpc = f"-rpc-addr=127.0.0.1:{next(PORTS)}"
-        self.process = start(name, f"{program} agent -node={name} -bind=127.0.0.1:{self.port} {self.rpc} {flags}")
+        self.port = next(PORTS)
+        super().__init__(program, 1, {"node_name": name, "bind": f"127.0.0.1:{self.port}", "rpc_addr": f"127.0.0.1:{next(PORTS)}"})
+        self.name = name
+        self.rpc = f"-rpc-addr={self.rpc_address}"
+        self.launch(flags)
         self.expect_members(name, only=False)
 
     def expect_members(self, *names, only=True):
@@ -30,12 +34,7 @@ class SrvAgent:
         return until(f"the members of {self.name}", alive, set(names))
 
     def expect_log(self, text):
-        until(f"{text!r} in {self.name}.log", lambda: text in Path(f"{self.name}.log").read_text())
-
-    def command(self, words):
-        name, _, arguments = words.partition(" ")
-        command = f"{self.program} {name} {self.rpc} {arguments}"
-        return subprocess.run(command.split(), text=True, check=False, capture_output=True)
+        until(f"{text!r} in {self.name}.log", lambda: text in self.log())
 
     def record(self, domain="second.test"):
         return f"--srv-host={NAME}.{domain},{self.name}.test,{self.port} --host-record={self.name}.test,127.0.0.1"
@@ -66,8 +65,7 @@ def configure(*servers):
 
 def stop(*agents):
     for agent in agents:
-        agent.process.kill()
-        agent.process.wait()
+        agent.stop()
 
 
 def lookup_is_repeated_until_the_server_has_records(serf, dns):
@@ -80,15 +78,15 @@ def lookup_is_repeated_until_the_server_has_records(serf, dns):
     # A record without a target says that the service does not exist.
     dns.serve(f"--srv-host={NAME}.first.test")
     node.expect_log(f"lookup {NAME}: no SRV records\n")
-    assert node.command("inventory").returncode == 1
-    assert f"seed-source: dnssrv+{NAME}: It gives no address" in node.command("doctor").stdout
+    assert node.attempt("inventory").returncode == 1
+    assert f"seed-source: dnssrv+{NAME}: It gives no address" in node.attempt("doctor").stdout
 
     dns.process.send_signal(signal.SIGSTOP)
     node.expect_log("no answer from 127.0.0.1:53: i/o timeout")
 
     started = dns.serve(seed.record())
     print(f"  joined {node.expect_members('node', 'seed') - started:.1f} s after the record")
-    assert node.command("inventory").returncode == 0
+    assert node.attempt("inventory").returncode == 0
     assert '"examined": 1' in run(f"{serf} doctor {node.rpc} -format=json dnssrv+{NAME} || true")
     assert "not a domain name" in run(f"{serf} doctor {node.rpc} dnssrv+a..b || true")
 
@@ -134,13 +132,13 @@ def flaw_of_the_resolver_file_is_named(serf, dns):
         (b"nameserver 127.0.0.2\n  search a\n", "has a space before 'search'"),
     ]:
         Path("resolv.conf").write_bytes(content)
-        assert f"/etc/resolv.conf {flaw}" in node.command(f"doctor dnssrv+{NAME}").stdout
+        assert f"/etc/resolv.conf {flaw}" in node.attempt(f"doctor dnssrv+{NAME}").stdout
         # Host names can come from /etc/hosts, so the join does not blame an empty file.
-        joined = node.command("join seed.test")
+        joined = node.attempt("join seed.test")
         assert (f"/etc/resolv.conf {flaw}" in joined.stdout + joined.stderr) == bool(content), joined
 
     configure(dns)
-    assert "; /etc/resolv.conf" not in node.command(f"doctor dnssrv+{NAME}").stdout
+    assert "; /etc/resolv.conf" not in node.attempt(f"doctor dnssrv+{NAME}").stdout
     stop(node)
 
 
@@ -163,7 +161,7 @@ def new_records_heal_a_split_and_replace_lost_members(serf, dns):
 def command_runs_without_a_shell(serf, _):
     seed = SrvAgent(serf, "target")
     # The image has no /bin/sh either.
-    write("no-shell", '#!/bin/sh\nexec chroot root /serf "$@"\n')
+    write("no-shell", '#!/bin/sh\ncp bare.json root && exec chroot root /serf "$@"\n')
     run(f"mkdir -p root/dev && cp {serf} root/serf && cp /bin/echo root && cp -a /dev/null /dev/urandom root/dev")
     run(f"for file in {serf} /bin/echo; do ldd $file; done | grep -o '/[^ ]*' | sort -u | xargs cp -L --parents -t root")
 

@@ -1,4 +1,4 @@
-"""Agents for the tests that `harness.isolate` runs: on the loopback interface, or each in a network namespace."""
+"""The agent that the suites build on: on the loopback interface, or each in a network namespace."""
 
 import json
 import signal
@@ -7,11 +7,16 @@ from pathlib import Path
 
 from harness import TIMEOUT, run, start, statuses, until, write
 
+# In seconds. `serf restart -cluster` takes minutes in a large cluster.
+COMMAND_TIMEOUT = 300
+
 
 class Agent:
-    """The node nNUMBER at 127.0.0.NUMBER. The directory of its name is its working directory."""
+    """The node nNUMBER at 127.0.0.NUMBER."""
 
     NETWORK = "127.0.0"
+    # Whether the agent works in the directory of its name, or in that of the test.
+    HAS_OWN_DIRECTORY = True
 
     def __init__(self, program: str, number: int, settings: dict[str, object]) -> None:
         self.program = program
@@ -20,13 +25,30 @@ class Agent:
         self.settings = {"node_name": self.name, "bind": self.ip, "rpc_addr": f"{self.ip}:7373", **settings}
         self.process: subprocess.Popen[bytes] | None = None
 
-    def launcher(self) -> str:
-        return f"env -C {self.name}"
+    @property
+    def label(self) -> str:
+        """The name of the agent's log, without its suffix."""
+        return self.name
 
-    def launch(self) -> None:
-        """Starts the agent, and does not wait for it."""
-        write(f"{self.name}/agent.json", json.dumps(self.settings))
-        self.process = start(self.name, f"{self.launcher()} {self.program} agent -config-file=agent.json")
+    @property
+    def config_file(self) -> Path:
+        """It is in the agent's working directory."""
+        return Path(self.name, "agent.json") if self.HAS_OWN_DIRECTORY else Path(f"{self.label}.json")
+
+    @property
+    def rpc_address(self) -> str:
+        return str(self.settings["rpc_addr"]).replace("0.0.0.0:", f"{self.ip}:")
+
+    def write_config(self) -> None:
+        write(self.config_file, json.dumps(self.settings))
+
+    def launcher(self) -> str:
+        return f"env -C {self.config_file.parent}"
+
+    def launch(self, flags: str = "") -> None:
+        """Starts the agent with its current settings, and does not wait for it."""
+        self.write_config()
+        self.process = start(self.label, f"{self.launcher()} {self.program} agent -config-file={self.config_file.name} {flags}")
 
     def start(self) -> None:
         self.launch()
@@ -39,13 +61,21 @@ class Agent:
 
     def command(self, arguments: str, program: str | None = None) -> str:
         """Returns the output of a command that must succeed. By default, the agent's own program runs it."""
-        return run(f"SERF_RPC_ADDR={self.ip}:7373 {program or self.program} {arguments}")
+        return run(f"SERF_RPC_ADDR={self.rpc_address} {program or self.program} {arguments}")
+
+    def attempt(self, arguments: str, program: str | None = None) -> subprocess.CompletedProcess[str]:
+        """Runs a command that may fail, without a shell."""
+        command = ["env", f"SERF_RPC_ADDR={self.rpc_address}", program or self.program, *arguments.split()]
+        return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=COMMAND_TIMEOUT, check=False)
 
     def statuses(self) -> dict[str, str]:
-        return statuses(self.program, f"-rpc-addr={self.ip}:7373")
+        return statuses(self.program, f"-rpc-addr={self.rpc_address}")
 
     def read(self, file: str) -> str:
-        return Path(self.name, file).read_text()
+        return (self.config_file.parent / file).read_text()
+
+    def log(self) -> str:
+        return Path(f"{self.label}.log").read_text(errors="replace")
 
 
 class BridgedAgent(Agent):

@@ -3,13 +3,14 @@
 import http.client
 import http.server
 import json
-import subprocess
 import threading
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from harness import TIMEOUT, run, start, until, write
+from harness import TIMEOUT, run, until
+
+from testbed.agents import Agent
 
 GOSSIP_PORT = 8301
 WEB_PORT = 8080
@@ -26,26 +27,31 @@ class Answer:
         return int(self.headers["X-Consul-Index"])
 
 
-class ConsulApiAgent:
+class ConsulApiAgent(Agent):
     """The node nNUMBER. It gossips at 10.0.0.NUMBER, and serves HTTP and DNS at 127.0.0.NUMBER.
 
     The program is Consul if its file has that name. The first node is then the only server.
     """
 
+    NETWORK = "10.0.0"
+    HAS_OWN_DIRECTORY = False
+
     def __init__(self, program: str, number: int) -> None:
-        self.program = program
+        super().__init__(program, number, {})
         self.is_consul = Path(program).name == "consul"
         self.number = number
-        self.name = f"n{number}"
-        self.ip = f"10.0.0.{number}"
         self.host = f"127.0.0.{number}"
         self.address = f"{self.host}:8500"
-        self.label = f"{'consul' if self.is_consul else 'serf'}-{self.name}"
         run(f"ip address replace {self.ip}/32 dev lo")
 
         join = {"retry_join": [f"10.0.0.1:{GOSSIP_PORT}"], "retry_interval": "1s"} if number > 1 else {}
         common = {"node_name": self.name, "data_dir": str(Path(self.label).absolute()), **join}
-        write(f"{self.label}.json", json.dumps(common | (self.consul_settings() if self.is_consul else self.serf_settings())))
+        self.settings = common | (self.consul_settings() if self.is_consul else self.serf_settings())
+
+    @property
+    def label(self) -> str:
+        """Both programs run under one node name, so their files need different names."""
+        return f"{'consul' if self.is_consul else 'serf'}-{self.name}"
 
     def consul_settings(self) -> dict[str, object]:
         server = {"server": True, "bootstrap": True, "performance": {"raft_multiplier": 1}} if self.number == 1 else {}
@@ -68,13 +74,6 @@ class ConsulApiAgent:
             "consul_addr": self.address,
             "tags": {"rack": f"r{self.number}"},
         }
-
-    def start(self) -> None:
-        self.process: subprocess.Popen[bytes] = start(self.label, f"{self.program} agent -config-file={self.label}.json")
-
-    def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
 
     def send(self, method: str, path: str, body: object = None, timeout: float = TIMEOUT) -> Answer:
         """Sends a request for a path below /v1/. A body that is not text or bytes goes as JSON."""
@@ -104,11 +103,11 @@ class ConsulApiAgent:
 def start_cluster(program: str, size: int) -> list[ConsulApiAgent]:
     """Returns when each agent lists all nodes as healthy."""
     agents = [ConsulApiAgent(program, number) for number in range(1, size + 1)]
-    agents[0].start()
+    agents[0].launch()
     until("the first node", lambda: len(agents[0].get("health/state/passing")), 1)
 
     for agent in agents[1:]:
-        agent.start()
+        agent.launch()
     for agent in agents:
         until(f"the nodes of {agent.label}", lambda it=agent: len(it.get("health/state/passing")), size)
         until(f"the metadata at {agent.label}", lambda it=agent: all("rack" in (node["Meta"] or {}) for node in it.get("catalog/nodes")))

@@ -28,8 +28,6 @@ SETTINGS: dict[str, object] = {
     "services": [{"name": "web", "port": 80, "checks": [{"tcp": "127.0.0.1:80", "every": "2s", "falls": 1, "rises": 1}]}],
     "templates": [{"from": "out.j2", "to": "out.json"}],
 }
-# In seconds. `serf restart -cluster` takes minutes in a large cluster.
-COMMAND_TIMEOUT = 300
 SERVFAIL = 2
 
 
@@ -62,12 +60,9 @@ class Machine(Agent):
         self.ip = self.settings["bind"] = host.ip
         self.set_healthy(self.is_healthy)
 
-    def launch(self) -> None:
+    def launch(self, flags: str = "") -> None:
         with self.host.inside():
-            super().launch()
-
-    def log(self) -> str:
-        return Path(f"{self.name}.log").read_text(errors="replace")
+            super().launch(flags)
 
     def assert_no_exit(self) -> None:
         code = self.process.poll() if self.process else None
@@ -94,12 +89,8 @@ class Machine(Agent):
             self.application = socket.create_server(("127.0.0.1", 80), backlog=4096) if is_healthy else None
 
     def attempt(self, arguments: str, program: str | None = None) -> subprocess.CompletedProcess[str]:
-        """Runs a command that may fail."""
-        command = ["env", f"SERF_RPC_ADDR={self.settings['rpc_addr']}", program or self.program, *arguments.split()]
         with self.host.inside():
-            return subprocess.run(
-                command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=COMMAND_TIMEOUT, check=False
-            )
+            return super().attempt(arguments, program)
 
     def command(self, arguments: str, program: str | None = None) -> str:
         result = self.attempt(arguments, program)

@@ -5,7 +5,7 @@ import subprocess
 from pathlib import Path
 
 from consul_script import Difference, Record, Script, objects, replace
-from harness import start, until
+from harness import until
 
 FILES = {
     "a-checks.hcl": """
@@ -96,9 +96,8 @@ def newer_keys(s: Script) -> None:
 
 def validation(s: Script) -> None:
     def is_valid(directory: Path) -> bool:
-        config = f"{s.second.label}.json"
         ours = ["agent", "-check-config", f"-consul-config-dir={directory}"]
-        arguments = ["validate", config, str(directory)] if s.second.is_consul else ours
+        arguments = ["validate", str(s.second.config_file), str(directory)] if s.second.is_consul else ours
         return subprocess.run([s.second.program, *arguments], capture_output=True, check=False).returncode == 0
 
     assert is_valid(folder(s, "valid", FILES))
@@ -109,8 +108,8 @@ def validation(s: Script) -> None:
 def files(s: Script) -> None:
     agent = s.second
     flag = "-config-dir" if agent.is_consul else "-consul-config-dir"
-    agent.kill()
-    agent.process = start(agent.label, f"{agent.program} agent -config-file={agent.label}.json {flag}={folder(s, 'valid', FILES)}")
+    agent.stop()
+    agent.launch(f"{flag}={folder(s, 'valid', FILES)}")
     until("the services of the files", lambda: "web" in agent.get("agent/services"))
 
     for path in "agent/services", "agent/checks":

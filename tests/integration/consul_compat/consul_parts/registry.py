@@ -2,7 +2,6 @@
 
 import json
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 from consul_script import Difference, Record, Script, objects, replace
 from harness import run, until, write
@@ -142,14 +141,12 @@ def first_result(agent: ConsulApiAgent, id: str) -> str:
 
 def configure(agent: ConsulApiAgent, definitions: Record) -> None:
     """Gives the agent these services and checks, and Consul its default delay of outputs."""
-    path = Path(f"{agent.label}.json")
-    settings = json.loads(path.read_text())
     if agent.is_consul:
-        settings |= definitions | {"check_update_interval": "5m"}
+        agent.settings |= definitions | {"check_update_interval": "5m"}
     else:
         write("registry.d/all.json", json.dumps(definitions))
-        settings["consul_config_dir"] = "registry.d"
-    path.write_text(json.dumps(settings))
+        agent.settings["consul_config_dir"] = "registry.d"
+    agent.write_config()
 
 
 def reloads(s: Script) -> None:
@@ -171,8 +168,8 @@ def reloads(s: Script) -> None:
 def heartbeats(s: Script) -> None:
     # Consul reads its delay only at a start.
     configure(s.second, {})
-    s.second.kill()
-    s.second.start()
+    s.second.stop()
+    s.second.launch()
     until("the restart", lambda: s.second.get("catalog/nodes") != [])
 
     s.register({"Name": "beat", "Check": {"TTL": "10m"}}, s.second)

@@ -25,7 +25,7 @@ def public_listener_is_read_only(page):
         print("skipped: public_listener_is_read_only: it needs a network namespace")
         return "not run"
     agent = PageAgent("public-1", http_addr="0.0.0.0:7374", services=[{"name": "web", "port": 80}])
-    agent.command("kv", "put", "flag", "on")
+    agent.command("kv put flag on")
 
     page.open(agent, "members")
     page.lists("public-1")
@@ -62,7 +62,7 @@ def token_is_required_and_not_stored(page):
 def page_reconnects_after_restart(page):
     agent = PageAgent("solo-1")
     page.open(agent, "members")
-    agent.crash()
+    agent.stop()
     page.shows("[role=alert]", "The data is stale")
     page.lists("solo-1")
 
@@ -175,7 +175,7 @@ def warning_names_a_failing_template(page):
 
 def agent_without_its_cluster_does_not_look_like_an_empty_one(page):
     seed = PageAgent("web-1", services=[{"name": "web", "port": 80}])
-    seed.crash()
+    seed.stop()
     page.open(PageAgent("lb-1", retry_join=[seed.ip], retry_interval="1s"))
     page.shows("#incomplete", "does not know its cluster yet")
     page.shows("h1", "Waiting for the cluster")

@@ -31,7 +31,7 @@ def all_views_have_names_and_contrast_and_fit_a_narrow_screen(page):
     hostile_member(local)
     web = PageAgent("web-1", local, services=[{"name": "web", "port": 80}])
     until("the service of web-1", lambda: b'"web"' in local.request("GET v1/services"))
-    web.crash()
+    web.stop()
     page.open(local, "values")
     page.shows(".key-list", "<img")
     page.go("")

@@ -2,10 +2,8 @@
 
 import base64
 import json
-import os
 import random
 import socket
-import subprocess
 import threading
 import urllib.parse
 import urllib.request
@@ -14,13 +12,15 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from harness import HTTP, TIMEOUT, until
+from testbed.agents import Agent
 
 # Random, so that two runs can share a machine.
 NETWORK = f"127.77.{random.randrange(1, 255)}"
 KEY = "pQGwGlFAbqpQrsPNnTbVz5FNR0cjxOIBH3V9VFOySEg="
 # It is closed after each test.
 CLEANUP = ExitStack()
-ADDRESSES = (f"{NETWORK}.{number}" for number in range(1, 255))
+NUMBERS = iter(range(1, 255))
+ADDRESSES = (f"{NETWORK}.{number}" for number in NUMBERS)
 
 
 def example(page, language):
@@ -29,36 +29,30 @@ def example(page, language):
     return text.split(f"```{language}\n")[1].split("```")[0]
 
 
-class PageAgent:
+class PageAgent(Agent):
+    """An agent that serves the page until the test ends. Its files are named by its number, because `name` can be any text."""
+
+    NETWORK = NETWORK
+    HAS_OWN_DIRECTORY = False
     program = None
 
     def __init__(self, name, join=None, **config):
-        self.ip = ip = next(ADDRESSES)
-        self.url = f"http://{ip}:7374/"
+        super().__init__(self.program, next(NUMBERS), {"node_name": name})
+        self.url = f"http://{self.ip}:7374/"
         self.token = config.get("rpc_auth")
-        Path(f"{ip}.json").write_text(json.dumps({
-            "node_name": name, "bind": ip, "rpc_addr": f"{ip}:7373", "http_addr": f"{ip}:7374", "profile": "fast",
+        self.settings |= {
+            "http_addr": f"{self.ip}:7374", "profile": "fast",
             "gossip": {"suspicion_mult": 10, "suspicion_max_timeout_mult": 1, "user_coalesce_period": "0s"},
-            "start_join": [join.ip] if join else [], **config}))
+            "start_join": [join.ip] if join else [], **config}
         self.start()
         # An agent answers requests before it has joined.
         if join:
-            until(f"the join of {ip}", lambda: name in [it["name"] for it in json.loads(join.request("GET v1/members"))["members"]])
+            until(f"the join of {self.ip}", lambda: name in [it["name"] for it in json.loads(join.request("GET v1/members"))["members"]])
 
     def start(self):
-        with open(f"{self.ip}.log", "a") as log:
-            self.process = subprocess.Popen([self.program, "agent", f"-config-file={self.ip}.json"],
-                                            stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        CLEANUP.callback(self.crash)
+        self.launch()
+        CLEANUP.callback(self.stop)
         until(f"start of {self.ip}", lambda: self.request("GET healthz") is not None)
-
-    def crash(self):
-        self.process.kill()
-        self.process.wait()
-
-    def command(self, *arguments):
-        environment = {**os.environ, "SERF_RPC_ADDR": f"{self.ip}:7373"}
-        subprocess.run([self.program, *arguments], env=environment, check=True, timeout=TIMEOUT, capture_output=True)
 
     def request(self, line, body=None):
         """`line` is a method and a path. A body that is not bytes is sent as JSON."""

@@ -66,7 +66,7 @@ def nginx_without_a_token_only_reads(page):
     page.shows(".value", "on")
     assert not page.texts("button, #exposed")
 
-    agent.crash()
+    agent.stop()
     page.shows("#stale", "the proxy responds with the status 502")
     agent.start()
     page.shows("#connection", "Live")

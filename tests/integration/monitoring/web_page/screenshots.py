@@ -68,7 +68,7 @@ def forty(page):
     page.open(local)
     page.shows(".counts", "40 healthy")
     time.sleep(FIRST_SIGHT_SECONDS)
-    agents["web-7"].crash()
+    agents["web-7"].stop()
     page.shows(".counts", "1 failed")
     agents["web-12"].request("PUT v1/local/drain")
     local.fire("deploy", b"v2.4.1")

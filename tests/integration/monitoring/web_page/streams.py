@@ -45,8 +45,8 @@ def applications_follow_changes_through_restarts(page):
     sources_have("open synced", "open added synced")
 
     # The agent returns before its cluster.
-    agent.crash()
-    seed.crash()
+    agent.stop()
+    seed.stop()
     agent.start()
     sources_have("open", "open")
     seed.start()

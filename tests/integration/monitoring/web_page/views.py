@@ -28,7 +28,7 @@ def services_show_the_reason_for_each_missing_instance(page):
 
     broken.add("/1")
     members[1].request("PUT v1/local/services/web/drain")
-    members[2].crash()
+    members[2].stop()
     page.lists("web 1 of 4", "api 3 of 4", selector=".service h3")
     page.shows("h1", "2 services are degraded")
     page.shows(".problems li", "web-1 Check http not passing HTTP status 503", "since ")
@@ -76,7 +76,7 @@ def list_follows_the_members_and_search_is_in_the_url(page):
     page.script("getSelection().selectAllChildren(document.activeElement)")
     broken.add("/")
     web.request("PUT v1/local/drain")
-    worker.crash()
+    worker.stop()
     page.shows("tbody tr", "web-1 drained")
     page.shows("tbody tr", "web-2 failing", "Member check http not passing", mail.ip)
     page.shows(".counts", "1 healthy 1 failed 0 unreachable 1 failing 1 drained")
@@ -149,13 +149,13 @@ def changes_that_follow_others_closely_are_not_misreported(page):
     local = PageAgent("lb-1", checks=[{"name": "disk", "run": "exit 2"}])
     for command in ["register -name=web -port=80 -ttl=1h", "deregister web", "register -name=web -port=81 -ttl=1h",
                     "fail web", "register -name=web -port=81"]:
-        local.command("services", *command.split())
+        local.command(f"services {command}")
 
     page.open(local, "activity")
     page.shows(".timeline li", "registered web port 81")
     page.shows(".timeline li", "service web no longer has check ttl")
 
-    local.command("services", "deregister", "web")
+    local.command("services deregister web")
     page.go("members/lb-1")
     page.shows("[aria-label=Reasons]", "Member check disk not passing", "first error: exit status 2")
 
@@ -227,7 +227,7 @@ def service_shows_weights_and_their_shares(page):
     page.open(agent, "services/web")
     page.lists("9 · 90 %", "1 · 10 %", selector=".weight")
 
-    agent.command("services", "weight", "web", "blue=0")
+    agent.command("services weight web blue=0")
     page.lists("0", "1 · 100 %", selector=".weight")
     page.shows("tbody tr", "blue drained", "Weight 0")
     page.lists("Drain", selector="tbody button")
