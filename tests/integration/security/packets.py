@@ -11,7 +11,8 @@ from pathlib import Path
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "conformance" / "lib"))
+# That folder comes last, because it has another `harness`.
+sys.path.append(str(Path(__file__).resolve().parents[2] / "conformance" / "lib"))
 import gossip
 
 GOSSIP_PORT = 7946
