@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 use super::failures::serf;
 use crate::agents::Program;
 use crate::harness::host::Host;
+use crate::harness::in_process::InProcess;
 use crate::harness::wait::until;
-use crate::service_discovery::{KillOnDrop, configured};
+use crate::service_discovery::KillOnDrop;
 
 const ADMIN: &str = "the-secret-of-rpc-auth";
 
@@ -35,7 +36,7 @@ fn token_needs_only_the_keys_that_the_template_reads() {
     let token: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let secret = token["secret"].as_str().expect("a secret");
 
-    let agent = configured("node", &json!({"rpc_auth": ADMIN, "tokens": [token["entry"]]}));
+    let agent = InProcess::start("node", json!({"rpc_auth": ADMIN, "tokens": [token["entry"]]}));
     agent.write("in", "{{ kv('app/' ~ kv('colour'), default='none') }} {{ kv_list('app/') | length }}");
     let _render = follow(&agent, secret, "-wait=1ms");
     for (key, value, wanted) in [
@@ -61,7 +62,7 @@ fn token_needs_only_the_keys_that_the_template_reads() {
 #[test]
 fn other_services_and_keys_do_not_delay_an_update() {
     let services = json!([{"name": "web", "port": 80}, {"name": "noisy", "port": 81}]);
-    let agent = configured("node", &json!({"rpc_auth": ADMIN, "services": services}));
+    let agent = InProcess::start("node", json!({"rpc_auth": ADMIN, "services": services}));
     agent.write("in", "{{ services('web') | length }}{{ kv('suffix', default='') }}");
     let _render = follow(&agent, ADMIN, "-wait=2s");
     until("the first update", || has_text(&agent, "1"));
@@ -80,7 +81,7 @@ fn other_services_and_keys_do_not_delay_an_update() {
 fn answer_of_several_pages_is_complete() {
     let services =
         Vec::from_iter((1..=2100).map(|port| json!({"name": "web", "id": format!("w{port}"), "port": port})));
-    let agent = configured("node", &json!({"rpc_auth": ADMIN, "services": services}));
+    let agent = InProcess::start("node", json!({"rpc_auth": ADMIN, "services": services}));
     agent.write("in", "{{ services('web') | map(attribute='port') | sum }}");
 
     assert_eq!(as_admin(&agent, &["render", "in"]), (1..=2100).sum::<u32>().to_string());
