@@ -100,7 +100,7 @@ fn forced_collection_undoes_no_write_of_a_member_that_was_away() {
 
 #[test]
 fn random_admin_commands_break_no_rule() {
-    for seed in (0..10).chain([4006, 4612, 5063]) {
+    for seed in (0..10).chain([4006, 4612, 5063, 1_799_706_141]) {
         assert_eq!(run_admins(seed, None).err(), None, "seed {seed}");
     }
 }
