@@ -198,7 +198,10 @@ impl log::Log for Log {
         // These modules name services and checks, which can be any text. Others log the lines of commands.
         let path = record.module_path().unwrap_or_default();
         let mut text = record.args().to_string();
-        if path.starts_with("serfdom_agent::core") || path.starts_with("serfdom_agent::checks") {
+        if ["serfdom_agent::core", "serfdom_agent::checks", "serfdom_discovery"]
+            .iter()
+            .any(|it| path.starts_with(it))
+        {
             text = printable(&text);
         }
         self.write(record.level(), subsystem, &text);
