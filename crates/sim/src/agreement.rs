@@ -46,6 +46,13 @@ pub(crate) struct Begun {
     earlier_losses: usize,
 }
 
+impl Begun {
+    /// Whether a disk may have this entry once the write is confirmed.
+    fn allows(&self, entry: &Entry) -> bool {
+        self.overlaps_replaced || entry.value.is_none() || entry.value != self.replaced
+    }
+}
+
 /// A write that has ended without an error.
 #[derive(Debug)]
 struct Confirmed {
@@ -144,7 +151,7 @@ impl Agreement {
         let at = write.writer;
         let key = write.change.key;
         let stored = sim.state_disk(at).entry(key);
-        let is_stored = stored.is_some_and(|entry| entry.value.is_none() || entry.value != write.replaced);
+        let is_stored = stored.is_some_and(|entry| write.allows(entry));
         ensure!(is_stored, [at], "{at} confirms a write of '{key}' that is not on its disk");
 
         // The disk may have a newer entry by now, which has fewer copies.
@@ -187,10 +194,7 @@ impl Agreement {
         for Confirmed { write, stamp } in surviving {
             let writer = write.writer;
             let key = write.change.key;
-            let is_kept = |entry: &Entry| {
-                entry.stamp >= *stamp
-                    && (write.overlaps_replaced || entry.value.is_none() || entry.value != write.replaced)
-            };
+            let is_kept = |entry: &Entry| entry.stamp >= *stamp && write.allows(entry);
             let is_kept = sim.state_disk(first).entry(key).is_some_and(is_kept);
             ensure!(is_kept, [first, writer], "{first} has lost a confirmed write of '{key}' by {writer}");
         }

@@ -313,6 +313,7 @@ fn scenarios_that_once_broke_a_rule_of_values_break_none() {
         1_798_804_705,
         1_798_808_156,
         1_798_903_991,
+        1_799_708_174,
     ] {
         let result = run_scenario(&Scenario::draw(seed, 9), None);
         assert!(result.is_ok(), "seed {seed}: {result:?}");
