@@ -263,6 +263,13 @@ impl Cluster<'_> {
             if verdict.is_ok() || self.sim.now() >= end {
                 return verdict;
             }
+
+            // As `retry_join` does. A power failure soon after the first start leaves an empty snapshot.
+            for at in 0..self.machines.len() {
+                if self.sim.node(at).is_some_and(|node| node.member_names().count() == 1) {
+                    self.join(at);
+                }
+            }
         }
     }
 
