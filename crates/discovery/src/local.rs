@@ -8,8 +8,8 @@
 //! |---|---|
 //! | `state` | `Local`: coordinates the parts below |
 //! | `tags` | the tags, and their limits |
-//! | `node_checks` | the checks of the node, and the tag `failing` |
-//! | `services` | the services, with their drains and checks |
+//! | `failing_tag` | when the tag `failing` follows the checks of the node |
+//! | `services` | the services with their drains, and one table with the checks of the services and of the node |
 //! | `schedule` | when each file and each announcement is written |
 //! | `replies` | the clients that wait for those writes |
 //! | `actions` | the work that `Local` returns |
@@ -18,8 +18,8 @@
 
 pub mod actions;
 pub mod error;
+mod failing_tag;
 pub mod handover;
-mod node_checks;
 pub mod replies;
 mod schedule;
 pub mod services;

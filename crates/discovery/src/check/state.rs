@@ -101,12 +101,6 @@ impl State {
         }
     }
 
-    /// Like [`Self::record_outcome`], for a check that only passes or fails.
-    pub(crate) fn record(&mut self, check: &Check, error: Option<&str>) -> bool {
-        let status = if error.is_some() { CheckStatus::Failing } else { CheckStatus::Passing };
-        self.record_outcome(check, &Outcome::new(status, error.unwrap_or_default()))
-    }
-
     /// False while the check fails only for lack of a result.
     pub(crate) fn is_decided(&self) -> bool {
         self.has_result || !self.is_failing()
@@ -179,7 +173,8 @@ mod tests {
         let check = check(3);
         let mut state = State::without_result(true);
         let record = |result| {
-            state.record(&check, (result == '-').then_some("refused"));
+            let status = if result == '-' { CheckStatus::Failing } else { CheckStatus::Passing };
+            state.record_outcome(&check, &Outcome::new(status, ""));
             if state.is_failing() { '-' } else { '+' }
         };
         assert_eq!("+--+---+-++".chars().map(record).collect::<String>(), "++++++----+");

@@ -7,6 +7,7 @@ use serfdom_proto::serf::Tags;
 use super::error::Cause;
 use super::stored::Stored;
 use crate::check::Check;
+use crate::definition::NODE_ID;
 use crate::service::announcement::Records;
 
 /// One piece of work for the caller.
@@ -139,6 +140,11 @@ impl Effects {
 }
 
 impl CheckKey {
+    /// The ID of its service, or [`NODE_ID`].
+    pub(super) fn owner(&self) -> &str {
+        self.service.as_deref().unwrap_or(NODE_ID)
+    }
+
     pub(super) fn new(service: Option<&str>, name: &str) -> Self {
         Self { service: service.map(str::to_owned), name: name.to_owned() }
     }

@@ -1,11 +1,15 @@
-//! The services of this node: those of the configuration, and those that clients register.
+//! The services and checks of this node: those of the configuration, and those that clients register.
 //!
 //! While the node has checks in Consul's format, it has an entry too, with the ID [`NODE_ID`].
 
 mod aliases;
+mod check_table;
 mod client_checks;
 mod entry;
+mod node_checks;
 mod restart;
+mod results;
+mod running_check;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -18,7 +22,9 @@ use serfdom_proto::swim::Instant;
 use serfdom_proto::text::{go_duration, logged_name};
 use serfdom_proto::trees::CollectTree;
 
-use self::entry::Entry;
+use self::check_table::CheckTable;
+use self::entry::{Detached, Entry};
+use self::running_check::{RunningCheck, any_fails};
 use self::table::Table;
 use super::actions::{Change, CheckKey, Effects, Event};
 use super::error::{InvalidChange, RegistryError};
@@ -33,6 +39,7 @@ use crate::service::{CheckResult, CheckStatus, Service, shell_word};
 /// The services, and the rules for their changes. It logs each change.
 pub struct Services {
     entries: Table,
+    checks: CheckTable,
     effects: Effects,
     pub(super) events: Vec<Event>,
     formats: &'static dyn Formats,
@@ -49,7 +56,13 @@ pub enum Report<'a> {
 
 impl Services {
     pub(super) fn new(formats: &'static dyn Formats) -> Self {
-        Self { entries: Table::default(), effects: Effects::default(), events: Vec::new(), formats }
+        Self {
+            entries: Table::default(),
+            checks: CheckTable::default(),
+            effects: Effects::default(),
+            events: Vec::new(),
+            formats,
+        }
     }
 
     pub(super) fn take_effects(&mut self) -> Effects {
@@ -94,6 +107,11 @@ impl Services {
         service.ok_or_else(|| RegistryError::Unknown(id.to_owned()))
     }
 
+    fn entry_mut(&mut self, id: &str) -> Result<&mut Entry, RegistryError> {
+        let service = self.entries.get_mut(id).filter(|entry| !entry.definition.is_node());
+        service.ok_or_else(|| RegistryError::Unknown(id.to_owned()))
+    }
+
     /// The ID of the service that has this one of [`Definition::check_ids`], and the position of the check.
     pub fn find_check(&self, id: &str) -> Result<(String, usize), RegistryError> {
         let find = |entry: &Entry| {
@@ -112,15 +130,14 @@ impl Services {
         let (_, current) =
             self.entries.get(service)?.definition.renamed_checks.iter().find(|(former, _)| *former == id)?;
 
-        let is_taken = self
-            .find_check(id)
-            .is_ok_and(|(owner, index)| self.entries[&owner].checks[index].ttl().is_some());
+        let is_taken =
+            self.find_check(id).is_ok_and(|(owner, index)| self.checks.of(&owner)[index].ttl().is_some());
         (!is_taken).then_some(current)
     }
 
     /// A service as other members see it.
     pub fn announced(&self, id: &str) -> Option<Service> {
-        self.entry(id).ok().map(Entry::announced)
+        self.entry(id).ok().map(|entry| entry.announced(self.checks.of(id)))
     }
 
     /// The reason that a client has given for the drain of a service. It may be empty.
@@ -129,42 +146,41 @@ impl Services {
     }
 
     pub(super) fn all_announced(&self) -> impl Iterator<Item = Service> {
-        self.entries.iter().filter(|entry| !entry.definition.is_node()).map(Entry::announced)
+        self.entries.iter().filter_map(|entry| self.announced(entry.definition.id()))
     }
 
     /// The results of Consul's checks of the node.
     pub(super) fn node_results(&self) -> Vec<CheckResult> {
-        self.entries.get(NODE_ID).map(|node| node.announced().checks.into()).unwrap_or_default()
+        self.checks.defined(NODE_ID).iter().map(RunningCheck::result).collect()
     }
 
     /// The checks of the services that are neither drained nor failing, each with the ID of its service.
     pub fn checks_in_service(&self) -> Vec<(String, ServiceCheck)> {
         let mut checks = Vec::new();
-        for entry in self.entries.iter().filter(|entry| !entry.counts_as_drained() && !entry.is_failing()) {
+        for entry in self.entries.iter().filter(|entry| !entry.counts_as_drained()) {
             let id = entry.definition.id();
-            checks.extend(entry.checks.iter().map(|running| (id.to_owned(), running.check.clone())));
+            if !any_fails(self.checks.defined(id)) {
+                checks.extend(entry.definition.checks.iter().map(|check| (id.to_owned(), check.clone())));
+            }
         }
         checks
     }
 
     /// The earliest time at which a report expires, or a service is removed.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.entries.deadlines().next().map(|(time, _)| *time)
+        self.checks.deadlines().next().map(|(time, _)| *time)
     }
 
     /// What must survive a restart of a service. It is empty for an unknown ID.
     pub(super) fn stored(&self, id: &str) -> StoredService {
-        self.entries.get(id).map(Entry::stored).unwrap_or_default()
+        self.entries.get(id).map(|entry| entry.stored(self.checks.defined(id))).unwrap_or_default()
     }
 
-    /// The checks that fail only for lack of a result, as `ID/NAME`.
+    /// The checks that fail only for lack of a result. Those of services are named `ID/NAME`.
     pub(super) fn pending(&self) -> impl Iterator<Item = String> {
-        self.entries.undecided().flat_map(|entry| {
-            let pending = entry.checks.iter().filter(|running| !running.state.is_decided());
-            pending.map(|running| match entry.definition.id() {
-                NODE_ID => running.check.name.clone(),
-                id => format!("{id}/{}", running.check.name),
-            })
+        self.checks.undecided().map(|(owner, running)| match owner {
+            NODE_ID => running.check.name.clone(),
+            id => format!("{id}/{}", running.check.name),
         })
     }
 
@@ -179,11 +195,7 @@ impl Services {
     }
 
     /// Checks that a client may use the IDs of a definition, and that the member state has room. Returns what to register.
-    pub(super) fn admit(
-        &self,
-        mut definition: Definition,
-        node_checks: &[CheckResult],
-    ) -> Result<Definition, RegistryError> {
+    pub(super) fn admit(&self, mut definition: Definition) -> Result<Definition, RegistryError> {
         let id = definition.id().to_owned();
         if definition.origin == Origin::Configuration {
             // A reload may have changed it while its added checks were being stored.
@@ -193,8 +205,8 @@ impl Services {
         }
 
         self.check_moves(&definition)?;
-        check_names(&definition, node_checks)?;
-        self.entries.check_room(&definition, node_checks).map_err(AdmissionError::from)?;
+        check_names(&definition, &self.tag_results())?;
+        self.entries.check_room(&definition, &self.tag_results()).map_err(AdmissionError::from)?;
         Ok(definition)
     }
 
@@ -244,7 +256,6 @@ impl Services {
         &mut self,
         stored: &Stored,
         node: &Result<(), AdmissionError>,
-        node_checks: &[CheckResult],
         now: Instant,
     ) -> Vec<String> {
         for (id, service) in &stored.services {
@@ -256,17 +267,18 @@ impl Services {
                 }
                 (Some(_), Err(problem)) => log_omission(id, problem),
                 (Some(source), Ok(())) => {
-                    if let Err(problem) = self.restore_registration(source, node_checks, now) {
+                    if let Err(problem) = self.restore_registration(source, now) {
                         log_omission(id, problem);
                     }
                 }
             }
 
-            if let Some(definition) = self.with_earlier_checks(id, &service.added_checks, node, node_checks) {
+            if let Some(definition) = self.with_earlier_checks(id, &service.added_checks, node) {
                 self.insert(definition, now);
             }
 
-            if self.entries.change(id, |entry| entry.restore(service)).is_some() {
+            if let Some(entry) = self.entries.get_mut(id) {
+                self.checks.change(id, |checks| entry.restore(checks, service));
                 self.list_checks(id);
                 if service.is_drained {
                     let word = shell_word(id, "ID");
@@ -285,14 +297,9 @@ impl Services {
         outdated.map(|(id, _)| id.clone()).collect()
     }
 
-    fn restore_registration(
-        &mut self,
-        source: &Source,
-        node_checks: &[CheckResult],
-        now: Instant,
-    ) -> Result<(), RegistryError> {
+    fn restore_registration(&mut self, source: &Source, now: Instant) -> Result<(), RegistryError> {
         let definition = self.formats.service(source, Origin::Client)?;
-        self.entries.check_room(&definition, node_checks).map_err(AdmissionError::from)?;
+        self.entries.check_room(&definition, &self.tag_results()).map_err(AdmissionError::from)?;
         // The configuration may have a new check with one of its IDs. That is no reason to lose the service.
         for conflict in self.entries.conflicts(&definition) {
             let (id, error) = (definition.id(), conflict.error());
@@ -319,8 +326,8 @@ impl Services {
         }
 
         let registered = self.entries.get(&id).filter(|entry| entry.is_registered());
-        for index in 0..registered.map_or(0, |entry| entry.checks.len()) {
-            if self.entries[&id].checks[index].passes_at_registration() {
+        for index in 0..registered.map_or(0, |entry| entry.definition.checks.len()) {
+            if self.checks.of(&id)[index].passes_at_registration() {
                 self.record(&id, index, Ok(()).into(), now);
             }
         }
@@ -341,7 +348,7 @@ impl Services {
         is_drained: bool,
         reason: &str,
     ) -> Result<(), RegistryError> {
-        let entry = self.entry(id)?;
+        let entry = self.entry_mut(id)?;
         let reason = match public_reason(reason) {
             _ if !is_drained => String::new(),
             reason if reason.is_empty() => entry.drain_reason.clone(),
@@ -355,10 +362,8 @@ impl Services {
             let verb = if is_drained { "drained" } else { "ended the drain of" };
             log::info!(target: "agent", "{verb} service '{id}'");
         }
-        self.entries.change(id, |entry| {
-            entry.is_drained = is_drained;
-            entry.drain_reason = reason;
-        });
+        entry.is_drained = is_drained;
+        entry.drain_reason = reason;
 
         self.effects.announce_service(id, Change::Status);
         self.effects.save_service(id);
@@ -375,7 +380,7 @@ impl Services {
             Some(weight) => log::info!(target: "agent", "set the weight of service '{id}': weight={weight}"),
             None => log::info!(target: "agent", "reset the weight of service '{id}'"),
         }
-        self.entries.change(id, |entry| entry.weight = weight);
+        self.entry_mut(id)?.weight = weight;
 
         self.effects.announce_service(id, Change::Status);
         self.effects.save_service(id);
@@ -387,164 +392,58 @@ impl Services {
             return self.remove(NODE_ID);
         }
 
-        let previous = self.entries.remove(definition.id());
+        let previous = self.detach(definition.id());
         self.insert_after(definition, previous, now);
     }
 
     /// Adds a service whose ID is free. It takes over what still applies of `previous`.
-    fn insert_after(&mut self, definition: Definition, previous: Option<Entry>, now: Instant) {
+    fn insert_after(&mut self, definition: Definition, previous: Option<Detached>, now: Instant) {
         let id = definition.id().to_owned();
 
         if let Some(previous) = &previous
-            && let Some(weight) = previous.weight
-            && previous.definition.service.weight != definition.service.weight
+            && let Some(weight) = previous.entry.weight
+            && previous.entry.definition.service.weight != definition.service.weight
         {
             log_kept_weight(&id, weight);
         }
 
-        for check in previous.iter().flat_map(Entry::attempts) {
+        for check in previous.iter().flat_map(Detached::attempts) {
             if !definition.checks.iter().any(|kept| kept.attempts() == Some(check)) {
                 self.effects.stop_check(Some(&id), &check.name);
             }
         }
-        let mut entry = Entry::new(definition, previous, now);
-        for check in entry.start_attempts() {
-            self.effects.start_check(Some(&id), check);
+        let Detached { entry, mut checks } = Detached::new(definition, previous, now);
+        for running in &mut checks {
+            if !mem::replace(&mut running.is_started, true)
+                && let Some(check) = running.check.attempts()
+            {
+                self.effects.start_check(Some(&id), check);
+            }
         }
 
-        self.effects.renews_ttl |= entry.checks.iter().any(|running| running.ttl().is_some());
+        self.effects.renews_ttl |= checks.iter().any(|running| running.ttl().is_some());
         self.entries.insert(entry);
+        self.checks.replace_defined(&id, checks);
         self.effects.announce_service(&id, Change::Status);
         self.list_checks(&id);
     }
 
+    fn detach(&mut self, id: &str) -> Option<Detached> {
+        let entry = self.entries.remove(id)?;
+        Some(Detached { entry, checks: self.checks.replace_defined(id, Vec::new()) })
+    }
+
     fn remove(&mut self, id: &str) {
-        let Some(entry) = self.entries.remove(id) else { return };
-        for check in entry.attempts() {
+        let Some(removed) = self.detach(id) else { return };
+        for check in removed.attempts() {
             self.effects.stop_check(Some(id), &check.name);
         }
 
-        if entry.stored() != StoredService::default() {
+        if removed.entry.stored(&removed.checks) != StoredService::default() {
             self.effects.save_service(id);
         }
         self.effects.announce_service(id, Change::Status);
         self.list_checks(id);
-    }
-
-    // Checks
-
-    /// Records the result of an attempt, unless the check has been replaced meanwhile.
-    pub(super) fn record_attempt(&mut self, id: &str, check: &Check, outcome: Outcome, now: Instant) {
-        let Some(entry) = self.entries.get(id) else { return };
-        if let Some(index) = entry.checks.iter().position(|running| running.check.attempts() == Some(check)) {
-            self.record(id, index, outcome, now);
-        }
-    }
-
-    pub(super) fn report(&mut self, report: Report<'_>, now: Instant) -> Result<(), RegistryError> {
-        match report {
-            Report::OfService { id, check, result } => self.report_service(id, check, &result, now),
-            Report::OfCheck { id, outcome } => self.report_check(id, &outcome, now),
-        }
-    }
-
-    fn report_service(
-        &mut self,
-        id: &str,
-        check: Option<&str>,
-        result: &Result<(), String>,
-        now: Instant,
-    ) -> Result<(), RegistryError> {
-        let entry = self.entry(id)?;
-        let indices = entry.reported_checks(check)?;
-
-        // The note of a client is not fit for the log.
-        let result = result.as_ref().copied().map_err(|note| match note.trim() {
-            "" => "the application has reported a failure".to_owned(),
-            note => entry.checks[indices[0]].check.public_error(note),
-        });
-        for index in indices {
-            self.record(id, index, result.clone().into(), now);
-        }
-        Ok(())
-    }
-
-    fn report_check(&mut self, id: &str, outcome: &Outcome, now: Instant) -> Result<(), RegistryError> {
-        let (service, index) = self.find_check(id)?;
-        if self.entries[&service].checks[index].ttl().is_none() {
-            return Err(InvalidChange::NoTtl(id.to_owned()).into());
-        }
-
-        // The output of a client is not fit for the log.
-        self.record(&service, index, Outcome::new(outcome.status, public_line(&outcome.output)), now);
-        Ok(())
-    }
-
-    /// Fails the checks whose report has expired, and removes the services whose check has failed for too long.
-    pub(super) fn handle_deadlines(&mut self, now: Instant) {
-        let due = self.entries.deadlines().take_while(|(time, _)| *time <= now);
-        let due: Vec<String> = due.map(|(_, id)| id.clone()).collect();
-        for id in due {
-            self.handle_deadlines_of(&id, now);
-        }
-    }
-
-    fn handle_deadlines_of(&mut self, id: &str, now: Instant) {
-        let Some(entry) = self.entries.get(id) else { return };
-        if let Some(check) = entry.cause_of_removal(now) {
-            let (name, time) = (&check.name, go_duration(check.remove_after.unwrap_or_default()));
-            log::warn!(target: "agent", "removed service '{id}': its check '{name}' has failed for {time}");
-            self.remove(id);
-            return;
-        }
-
-        let errors: Vec<_> = entry.checks.iter().map(|running| running.expiry_error(now)).collect();
-        for (index, error) in errors.into_iter().enumerate() {
-            let Some(error) = error else { continue };
-            self.record(id, index, Err(error).into(), now);
-            self.entries.change(id, |entry| entry.checks[index].forget_report());
-        }
-    }
-
-    fn record(&mut self, id: &str, index: usize, outcome: Outcome, now: Instant) {
-        let Some(running) = self.entries.get(id).map(|entry| &entry.checks[index]) else { return };
-        let (name, has_ttl) = (running.check.name.clone(), running.ttl().is_some());
-        let is_consul = running.check.details.is_some();
-
-        let before = running.state.result(&name);
-        let has_changed =
-            self.entries.change(id, |entry| entry.checks[index].record(&outcome, now)) == Some(true);
-        let after = self.entries[id].checks[index].state.result(&name);
-
-        self.effects.renews_ttl |= has_ttl && !after.is_failing;
-        if has_changed && has_ttl {
-            self.effects.save_service(id);
-        }
-        // The first reason of a failure is no heartbeat.
-        let lacks_reason = before.is_pending() || (before.is_failing && before.error.is_empty());
-        if after != before && is_consul && !has_changed && !lacks_reason {
-            self.effects.new_outputs.insert(id.to_owned());
-        } else if after != before {
-            self.effects.announce_service(id, if has_changed { Change::Status } else { Change::Text });
-        }
-
-        let is_warning = outcome.status == CheckStatus::Warning;
-        let reason = if outcome.output.is_empty() { "no reason is given" } else { &outcome.output };
-        let result = Outcome::new(outcome.status, reason).into_result();
-        let owner = if id == NODE_ID { String::new() } else { format!(" of service '{id}'") };
-        if is_warning && has_changed {
-            log::warn!(target: "agent", "check '{name}'{owner} warns: {reason}");
-        } else {
-            log_result(format_args!("check '{name}'{owner}"), &result, has_changed);
-        }
-        let check = CheckKey::new(Some(id), &name);
-        self.events.push(Event::Result { check, has_failed: result.is_err(), is_failing: after.is_failing });
-    }
-
-    fn list_checks(&mut self, id: &str) {
-        let running = self.entries.get(id).into_iter().flat_map(|entry| &entry.checks);
-        let checks = running.map(|it| (it.check.name.clone(), it.state.is_failing())).collect();
-        self.events.push(Event::Checks { service: Some(id.to_owned()), checks });
     }
 }
 

@@ -30,8 +30,8 @@ use self::tag_changes::StoringTags;
 pub use self::tag_changes::TagChange;
 use super::actions::{Action, Change, CheckKey, Event, Target, Write, WriteError};
 use super::error::{NoRoomAfterReload, RegistryError, TagsError};
+use super::failing_tag::FailingTag;
 use super::handover::Handover;
-use super::node_checks::NodeChecks;
 use super::replies::{Changed, Client, Replies, Reply, TagsResult};
 use super::schedule::Schedule;
 use super::services::Services;
@@ -71,7 +71,7 @@ pub struct Local {
     stores_drain: bool,
     /// Why the node is drained. It may be empty.
     drain_reason: String,
-    node_checks: NodeChecks,
+    failing_tag: FailingTag,
     services: Services,
     tag_changes: Queue<TagChange, Changed, TagsError>,
     storing_tags: Option<StoringTags>,
@@ -158,7 +158,7 @@ impl Local {
             tags,
             stores_drain: false,
             drain_reason: public_reason(&stored.node_drain_reason),
-            node_checks: NodeChecks::new(config.checks.clone()),
+            failing_tag: FailingTag::default(),
             services: Services::new(formats),
             tag_changes: Queue::default(),
             storing_tags: None,
@@ -183,8 +183,9 @@ impl Local {
         }
 
         let node = local.check_node();
+        local.services.start_tag_checks(&config.checks, now);
         local.services.configure(config.services.clone(), now);
-        let outdated = local.services.restore(&stored, &node, &local.node_checks.results(), now);
+        let outdated = local.services.restore(&stored, &node, now);
         // An omitted service stays in the file until its next write, in case the operator corrects the configuration.
         local.unsaved.add(outdated);
         local.services.resume(report_age, now);
@@ -193,7 +194,7 @@ impl Local {
 
     /// The tags with which the node starts.
     pub fn first_tags(&mut self) -> Tags {
-        self.tags.set_failing(self.node_checks.first_tag());
+        self.tags.set_failing(self.failing_tag.first(&self.services.tag_results()));
         self.tags.announced()
     }
 
@@ -237,10 +238,6 @@ impl Local {
         &self.services
     }
 
-    pub fn node_checks(&self) -> &[Check] {
-        self.node_checks.checks()
-    }
-
     /// The services and the checks of the node, with all changes that are in effect.
     pub fn announcement(&self) -> Announcement {
         Announcement {
@@ -252,7 +249,7 @@ impl Local {
 
     /// The results of the node's checks in both formats.
     fn node_results(&self) -> Vec<CheckResult> {
-        [self.node_checks.results(), self.services.node_results()].concat()
+        [self.services.tag_results(), self.services.node_results()].concat()
     }
 
     pub fn has_remote_aliases(&self) -> bool {
@@ -261,7 +258,7 @@ impl Local {
 
     /// The checks that fail only for lack of a result. Those of services are named `ID/NAME`.
     pub fn pending(&self) -> impl Iterator<Item = String> {
-        self.node_checks.pending().chain(self.services.pending())
+        self.services.pending()
     }
 
     fn check_node(&self) -> Result<(), AdmissionError> {
@@ -271,10 +268,7 @@ impl Local {
     // Changes by the agent
 
     pub fn record_attempt(&mut self, key: &CheckKey, check: &Check, outcome: Outcome, now: Instant) {
-        match &key.service {
-            Some(id) => self.services.record_attempt(id, check, outcome, now),
-            None => self.node_checks.record_attempt(check, &outcome.into_result(), now),
-        }
+        self.services.record_attempt(key, check, outcome, now);
 
         // No poll precedes the first member state, which needs the alias checks.
         if self.phase == Phase::Starting {
@@ -340,7 +334,7 @@ impl Local {
         if tags?.changes_drain {
             self.store_drain(false, now);
         }
-        self.node_checks.replace(plan.checks.clone());
+        self.services.reload_tag_checks(&plan.checks, now);
         self.schedule.request(Target::Tags, now);
 
         let (client, receiver) = oneshot::channel();
@@ -385,7 +379,7 @@ impl Local {
 
     /// What has happened to the checks since the last call.
     pub fn take_events(&mut self) -> impl Iterator<Item = Event> + use<> {
-        mem::take(&mut self.node_checks.events).into_iter().chain(mem::take(&mut self.services.events))
+        mem::take(&mut self.services.events).into_iter()
     }
 
     /// The time of the next call of [`Self::poll`], unless a change or the end of a write precedes it.
@@ -396,7 +390,7 @@ impl Local {
 
         let deadlines = [
             self.services.next_deadline(),
-            self.node_checks.next_deadline(),
+            self.failing_tag.next_deadline(),
             self.schedule.next_deadline(),
             self.outputs_due,
         ];
@@ -456,7 +450,7 @@ impl Local {
     }
 
     fn update_failing_tag(&mut self, now: Instant) {
-        let Some(failing) = self.node_checks.poll_tag(now) else { return };
+        let Some(failing) = self.failing_tag.poll(&self.services.tag_results(), now) else { return };
 
         self.tags.set_failing(failing);
         self.schedule.request(Target::Tags, now);
@@ -479,15 +473,9 @@ impl Local {
 
     /// Updates the alias checks, and schedules what the changes of the parts require.
     fn take_effects(&mut self, now: Instant) {
-        let mut all = vec![self.node_checks.take_effects(), self.services.take_effects()];
-        if mem::take(&mut self.are_aliases_outdated) || all.iter().any(|it| it.announcement == Change::Status)
-        {
-            self.services.update_local_aliases(
-                &self.name,
-                self.tags.is_drained(),
-                self.node_checks.results(),
-                now,
-            );
+        let mut all = vec![self.services.take_effects()];
+        if mem::take(&mut self.are_aliases_outdated) || all[0].announcement == Change::Status {
+            self.services.update_local_aliases(&self.name, self.tags.is_drained(), now);
             all.push(self.services.take_effects());
         }
 
@@ -551,14 +539,14 @@ impl Local {
             }
         }
 
-        let checks = [self.node_checks.results(), self.announced_checks.clone()].concat();
+        let checks = [self.services.tag_results(), self.announced_checks.clone()].concat();
         records.extend(node_records(checks, &self.drain_reason, !self.services.is_empty()));
         records
     }
 
     fn begin_write(&mut self, write: Write, now: Instant) {
         if write.target() == Target::Tags {
-            self.node_checks.record_tag_write(now);
+            self.failing_tag.record_write(now);
         }
         if write.target() == Target::LastReportFile {
             self.next_report_write = now + LAST_REPORT_INTERVAL;

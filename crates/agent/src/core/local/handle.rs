@@ -95,7 +95,7 @@ impl LocalNode {
     }
 
     pub(crate) fn node_checks(&self) -> Vec<Check> {
-        self.shared.read(|local| local.node_checks().to_vec())
+        self.shared.read(|local| local.services().tag_checks().cloned().collect())
     }
 
     /// The checks of the services that are neither drained nor failing, each with the ID of its service.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serfdom_proto::swim::Instant;
 
 use super::Services;
-use super::entry::{Entry, RunningCheck};
+use super::running_check::RunningCheck;
 use crate::catalog::Catalog;
 use crate::check::Outcome;
 use crate::check::service::Kind;
@@ -34,38 +34,33 @@ struct LocalAlias<'a> {
 }
 
 impl Services {
-    /// Updates the aliases of targets on this node, which has this name, drain and checks of the setting `checks`.
+    /// Updates the aliases of targets on this node, which has this name and drain.
     ///
     /// Their earlier states do not count. So a cycle fails only while it reaches another check that fails.
-    pub(in crate::local) fn update_local_aliases(
-        &mut self,
-        name: &str,
-        is_drained: bool,
-        node_checks: Vec<CheckResult>,
-        now: Instant,
-    ) {
-        if self.alias_checks().next().is_none() {
+    pub(in crate::local) fn update_local_aliases(&mut self, name: &str, is_drained: bool, now: Instant) {
+        if self.checks.aliases().next().is_none() {
             return;
         }
 
-        let other_checks = |entry: &Entry| {
-            let others = entry.checks.iter().filter(|running| local_target(running, name).is_none());
-            outcome_of(entry.counts_as_drained(), others.map(RunningCheck::result))
+        let other_checks = |owner: &str, is_drained| {
+            let others = self.checks.of(owner).iter().filter(|running| local_target(running, name).is_none());
+            outcome_of(is_drained, others.map(RunningCheck::result))
         };
-        let mut of_node = outcome_of(is_drained, node_checks);
-        if let Some(entry) = self.entries.get(NODE_ID) {
-            worsen(&mut of_node, &other_checks(entry));
-        }
+        let of_node = other_checks(NODE_ID, is_drained);
 
         let mut aliases = Vec::new();
         let mut followers = BTreeMap::<&str, Vec<usize>>::new();
-        for (owner, index, running) in self.alias_checks() {
+        for (owner, index, running) in self.checks.aliases() {
             let Some(target) = local_target(running, name) else { continue };
             let mut outcome = of_node.clone();
             followers.entry(NODE_ID).or_default().push(aliases.len());
 
             if target != NODE_ID {
-                worsen(&mut outcome, &self.entries.get(target).map_or_else(|| missing(target), other_checks));
+                let of_service = match self.entries.get(target) {
+                    Some(entry) => other_checks(target, entry.counts_as_drained()),
+                    None => missing(target),
+                };
+                worsen(&mut outcome, &of_service);
                 followers.entry(target).or_default().push(aliases.len());
             }
             aliases.push(LocalAlias { owner, index, outcome });
@@ -81,12 +76,12 @@ impl Services {
 
     /// `name` is that of this node.
     pub(in crate::local) fn has_remote_aliases(&self, name: &str) -> bool {
-        self.alias_checks().any(|(_, _, running)| local_target(running, name).is_none())
+        self.checks.aliases().any(|(_, _, running)| local_target(running, name).is_none())
     }
 
     fn remote_aliases(&self, name: &str) -> Vec<RemoteAlias> {
         let mut aliases = Vec::new();
-        for (owner, index, running) in self.alias_checks() {
+        for (owner, index, running) in self.checks.aliases() {
             if let Kind::Alias { node, service } = &running.check.kind
                 && local_target(running, name).is_none()
             {
@@ -113,17 +108,9 @@ impl Services {
         }
     }
 
-    /// Each with the ID of its definition, and its position there.
-    fn alias_checks(&self) -> impl Iterator<Item = (&str, usize, &RunningCheck)> {
-        self.entries.aliasing().flat_map(|entry| {
-            let aliases = entry.checks.iter().enumerate().filter(|(_, running)| running.is_alias());
-            aliases.map(|(index, running)| (entry.definition.id(), index, running))
-        })
-    }
-
     /// Only a change counts, because the metrics would count each update as a failure.
     fn record_alias(&mut self, owner: &str, index: usize, outcome: Outcome, now: Instant) {
-        let running = &self.entries[owner].checks[index];
+        let running = &self.checks.of(owner)[index];
         let outcome = Outcome::new(outcome.status, running.check.public_error(&outcome.output));
         if running.state.outcome() != outcome {
             self.record(owner, index, outcome, now);

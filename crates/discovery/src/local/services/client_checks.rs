@@ -97,7 +97,7 @@ impl Services {
             log::warn!(target: "agent", "moved check '{check}' from {from} to {to}; give each check its own ID");
 
             let reported =
-                self.entries[&owner].checks.iter().find(|it| it.check.name == check && it.keeps_report());
+                self.checks.of(&owner).iter().find(|it| it.check.name == check && it.keeps_report());
             reports.extend(reported.map(|running| (check, running.state.outcome())));
             self.insert(rest, now);
             self.effects.save_service(&owner);
@@ -160,7 +160,6 @@ impl Services {
         id: &str,
         added: &[Json],
         node: &Result<(), AdmissionError>,
-        node_checks: &[CheckResult],
     ) -> Option<Definition> {
         let restore = || -> Result<Option<Definition>, Box<dyn Error>> {
             let mut added =
@@ -171,6 +170,7 @@ impl Services {
             node.as_ref().map_err(ToString::to_string)?;
 
             let configured = self.configured(id)?;
+            let node_checks = &self.tag_results();
             added.retain(|check| {
                 let is_taken =
                     self.find_check(check.id()).is_ok() || has_native_name(&configured, node_checks, check);

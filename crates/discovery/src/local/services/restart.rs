@@ -6,10 +6,11 @@ use std::time::Duration;
 use serfdom_proto::swim::Instant;
 use serfdom_proto::trees::CollectTree;
 
-use super::entry::Entry;
+use super::entry::Detached;
 use super::{Services, log_omission, log_replacement};
 use crate::definition::admission::AdmissionError;
 use crate::definition::{Definition, owner_name};
+use crate::local::actions::CheckKey;
 use crate::local::error::RegistryError;
 use crate::local::handover::HandedService;
 use crate::local::stored::Stored;
@@ -18,10 +19,10 @@ use crate::service::CheckResult;
 impl Services {
     /// Follows [`Self::restore`]. `report_age` is the time since the last report of an earlier run, if it is stored.
     pub(in crate::local) fn resume(&mut self, report_age: Option<Duration>, now: Instant) {
-        for id in self.ids(|entry| !entry.checks.is_empty()) {
+        for id in self.ids(|entry| !entry.definition.checks.is_empty()) {
             let before = self.stored(&id);
-            self.entries.change(&id, |entry| {
-                for running in &mut entry.checks {
+            self.checks.change(&id, |checks| {
+                for running in checks {
                     running.resume(report_age, now);
                 }
             });
@@ -41,9 +42,9 @@ impl Services {
 
     /// Moves the end of each `ttl` and `remove_after`, for a time in which no report could arrive.
     pub(in crate::local) fn delay_clocks(&mut self, delay: Duration) {
-        for id in self.ids(|entry| !entry.checks.is_empty()) {
-            self.entries.change(&id, |entry| {
-                for running in &mut entry.checks {
+        for id in self.ids(|entry| !entry.definition.checks.is_empty()) {
+            self.checks.change(&id, |checks| {
+                for running in checks {
                     running.delay_clocks(delay);
                 }
             });
@@ -51,14 +52,17 @@ impl Services {
     }
 
     /// `None` for a check whose attempt is due at once.
-    pub(in crate::local) fn next_attempt(&self, id: &str, name: &str) -> Option<Instant> {
-        self.entries.get(id)?.checks.iter().find(|running| running.check.name == name)?.next_attempt
+    pub(in crate::local) fn next_attempt(&self, key: &CheckKey) -> Option<Instant> {
+        self.checks.find(key).and_then(|(_, running)| running.next_attempt)
     }
 
     pub(in crate::local) fn handover(&self, now: Instant) -> BTreeMap<String, HandedService> {
         self.entries
             .iter()
-            .map(|entry| (entry.definition.id().to_owned(), entry.handover(now)))
+            .map(|entry| {
+                let id = entry.definition.id();
+                (id.to_owned(), entry.handover(self.checks.defined(id), now))
+            })
             .collect_tree()
     }
 
@@ -80,14 +84,12 @@ impl Services {
         &mut self,
         handed: &BTreeMap<String, HandedService>,
         node: &Result<(), AdmissionError>,
-        node_checks: &[CheckResult],
         now: Instant,
     ) {
         for (id, service) in handed {
-            if let Some(definition) = self.with_earlier_checks(id, &service.added_checks(), node, node_checks)
-            {
+            if let Some(definition) = self.with_earlier_checks(id, &service.added_checks(), node) {
                 let previous = self.previous(service, &definition, now);
-                self.entries.remove(id);
+                self.detach(id);
                 self.insert_after(definition, Some(previous), now);
             }
         }
@@ -99,7 +101,6 @@ impl Services {
         &mut self,
         handed: &BTreeMap<String, HandedService>,
         node: &Result<(), AdmissionError>,
-        node_checks: &[CheckResult],
         now: Instant,
     ) -> BTreeSet<String> {
         let mut omitted = BTreeSet::new();
@@ -110,7 +111,7 @@ impl Services {
             }
 
             let result = match node {
-                Ok(()) => self.take_over_registration(service, node_checks, now),
+                Ok(()) => self.take_over_registration(service, now),
                 Err(problem) => Err(problem.clone().into()),
             };
             if let Err(problem) = result {
@@ -121,16 +122,11 @@ impl Services {
         omitted
     }
 
-    fn take_over_registration(
-        &mut self,
-        service: &HandedService,
-        node_checks: &[CheckResult],
-        now: Instant,
-    ) -> Result<(), RegistryError> {
+    fn take_over_registration(&mut self, service: &HandedService, now: Instant) -> Result<(), RegistryError> {
         let definition = service.definition(self.formats)?;
-        self.entries.check_room(&definition, node_checks).map_err(AdmissionError::from)?;
+        self.entries.check_room(&definition, &self.tag_results()).map_err(AdmissionError::from)?;
 
-        let previous = Entry::from_handover(definition.clone(), service, now);
+        let previous = Detached::from_handover(definition.clone(), service, now);
         self.insert_after(definition, Some(previous), now);
         Ok(())
     }
@@ -148,9 +144,9 @@ impl Services {
     }
 
     /// The entry of the last agent that a definition of the configuration replaces.
-    fn previous(&self, service: &HandedService, definition: &Definition, now: Instant) -> Entry {
+    fn previous(&self, service: &HandedService, definition: &Definition, now: Instant) -> Detached {
         // A file of the old definition may be gone. The checks then keep their states by name.
         let old = service.definition(self.formats).unwrap_or_else(|_| definition.clone());
-        Entry::from_handover(old, service, now)
+        Detached::from_handover(old, service, now)
     }
 }

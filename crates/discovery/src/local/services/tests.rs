@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::local::actions::Action;
+use crate::check::Check;
+use crate::local::actions::{Action, CheckKey};
+use crate::service::CheckStatus;
 use crate::testing::formats::{self, SECOND, TestFormats};
 
 fn table() -> Services {
@@ -16,12 +18,18 @@ fn registration(port: u16, checks: Value) -> Definition {
 
 /// The error of each check of `web`. It is empty for a check that passes.
 fn errors(table: &Services) -> Vec<String> {
-    table.entries["web"].announced().checks.iter().map(|check| check.error.clone()).collect()
+    table.announced("web").expect("known").checks.iter().map(|check| check.error.clone()).collect()
 }
 
 fn attempt(table: &mut Services, result: Result<(), &str>) {
-    let check = table.entries["web"].attempts().next().expect("attempts").clone();
-    table.record_attempt("web", &check, result.map_err(str::to_owned).into(), Instant::ZERO);
+    let check =
+        table.checks.of("web").iter().find_map(|running| running.check.attempts()).expect("attempts").clone();
+    table.record_attempt(
+        &CheckKey::new(Some("web"), &check.name),
+        &check,
+        result.map_err(str::to_owned).into(),
+        Instant::ZERO,
+    );
 }
 
 #[test]
@@ -138,8 +146,20 @@ fn restored_report_of_a_consul_client_prevents_the_removal() {
 
     let mut table = table();
     let stored = Stored { services: [("web".into(), first_run.stored("web"))].into(), ..Stored::default() };
-    table.restore(&stored, &Ok(()), &[], start);
+    table.restore(&stored, &Ok(()), start);
     table.resume(None, start);
 
     assert_eq!(table.next_deadline(), Some(start + 600 * SECOND));
+}
+
+#[test]
+fn result_of_a_replaced_node_check_is_ignored() {
+    let (mut table, now) = (table(), Instant::ZERO);
+    let checks = formats::config(&json!({"checks": [{"name": "a", "tcp": "a:1"}]})).checks;
+    table.start_tag_checks(&checks, now);
+    table.reload_tag_checks(&[Check { every: 60 * SECOND, ..checks[0].clone() }], now);
+
+    table.record_attempt(&CheckKey::new(None, "a"), &checks[0], Ok(()).into(), now);
+
+    assert_eq!(Vec::from_iter(table.pending()), ["a"]);
 }

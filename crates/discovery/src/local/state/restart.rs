@@ -8,7 +8,7 @@ use crate::check::all_failing;
 use crate::definition::NODE_ID;
 use crate::local::actions::{Action, CheckKey, Target};
 use crate::local::error::NoRoomAfterReload;
-use crate::local::handover::Handover;
+use crate::local::handover::{HandedNodeChecks, Handover};
 use crate::local::stored::Stored;
 use crate::local::tags::{after_restart, check_size};
 use crate::service::placement::Layout;
@@ -48,10 +48,12 @@ impl Local {
         self.abandon_tag_changes();
         self.abandon_service_changes();
 
+        let (tag, tag_changes_in) = self.failing_tag.handover(closed_at);
+        let checks = self.services.tag_checks_handover(closed_at);
         Handover {
             tags: self.tags.handover(),
             drain_reason: self.drain_reason.clone(),
-            node_checks: self.node_checks.handover(closed_at),
+            node_checks: HandedNodeChecks { checks, tag, tag_changes_in },
             services: self.services.handover(closed_at),
             layout,
         }
@@ -69,7 +71,13 @@ impl Local {
     ) {
         let Handover { tags, drain_reason, node_checks, services, layout } = handover;
         self.first_layout = layout;
-        self.node_checks.take_over(&node_checks, now);
+        self.services.take_over_tag_checks(&config.checks, &node_checks.checks, now);
+        self.failing_tag.take_over(
+            node_checks.tag,
+            node_checks.tag_changes_in,
+            &self.services.tag_results(),
+            now,
+        );
 
         let first_tags = self.tags.saved().clone();
         let has_services = !config.services.is_empty()
@@ -91,17 +99,14 @@ impl Local {
 
         let node = self.check_node();
         self.services.take_over_configured(&config.services, &services, now);
-        self.services.take_over_added_checks(&services, &node, &self.node_checks.results(), now);
-        let omitted = self.services.take_over_registered(&services, &node, &self.node_checks.results(), now);
+        self.services.take_over_added_checks(&services, &node, now);
+        let omitted = self.services.take_over_registered(&services, &node, now);
         self.services.save_differences(file, &omitted);
         self.unsaved.add(omitted);
     }
 
     /// When the last agent would have made the next attempt of a check. `None` if it is due at once.
     pub fn next_attempt(&self, key: &CheckKey) -> Option<Instant> {
-        match &key.service {
-            Some(id) => self.services.next_attempt(id, &key.name),
-            None => self.node_checks.next_attempt(&key.name),
-        }
+        self.services.next_attempt(key)
     }
 }

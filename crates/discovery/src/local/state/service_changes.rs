@@ -265,7 +265,7 @@ impl Local {
 
     fn admit(&self, definition: Definition) -> Result<Definition, RegistryError> {
         self.check_node()?;
-        self.services.admit(definition, &self.node_checks.results())
+        self.services.admit(definition)
     }
 
     fn add_service(&mut self, definition: Definition, client: oneshot::Sender<ServiceResult>, now: Instant) {

@@ -1,0 +1,154 @@
+//! What an attempt, a report or a deadline does to a check of the node or of a service.
+
+use serfdom_proto::swim::Instant;
+use serfdom_proto::text::go_duration;
+
+use super::running_check::RunningCheck;
+use super::{Report, Services};
+use crate::check::service::public_line;
+use crate::check::state::log_result;
+use crate::check::{Check, Outcome};
+use crate::definition::NODE_ID;
+use crate::local::actions::{Change, CheckKey, Event};
+use crate::local::error::{InvalidChange, RegistryError};
+use crate::service::CheckStatus;
+
+impl Services {
+    /// Records the result of an attempt, unless the check has been replaced meanwhile.
+    pub(in crate::local) fn record_attempt(
+        &mut self,
+        key: &CheckKey,
+        check: &Check,
+        outcome: Outcome,
+        now: Instant,
+    ) {
+        if let Some((index, running)) = self.checks.find(key)
+            && running.check.attempts() == Some(check)
+        {
+            self.record(key.owner(), index, outcome, now);
+        }
+    }
+
+    pub(in crate::local) fn report(&mut self, report: Report<'_>, now: Instant) -> Result<(), RegistryError> {
+        match report {
+            Report::OfService { id, check, result } => self.report_service(id, check, &result, now),
+            Report::OfCheck { id, outcome } => self.report_check(id, &outcome, now),
+        }
+    }
+
+    pub(super) fn report_service(
+        &mut self,
+        id: &str,
+        check: Option<&str>,
+        result: &Result<(), String>,
+        now: Instant,
+    ) -> Result<(), RegistryError> {
+        let checks = self.checks.of(id);
+        let indices = self.entry(id)?.reported_checks(checks, check)?;
+
+        // The note of a client is not fit for the log.
+        let result = result.as_ref().copied().map_err(|note| match note.trim() {
+            "" => "the application has reported a failure".to_owned(),
+            note => checks[indices[0]].check.public_error(note),
+        });
+        for index in indices {
+            self.record(id, index, result.clone().into(), now);
+        }
+        Ok(())
+    }
+
+    pub(super) fn report_check(
+        &mut self,
+        id: &str,
+        outcome: &Outcome,
+        now: Instant,
+    ) -> Result<(), RegistryError> {
+        let (service, index) = self.find_check(id)?;
+        if self.checks.of(&service)[index].ttl().is_none() {
+            return Err(InvalidChange::NoTtl(id.to_owned()).into());
+        }
+
+        // The output of a client is not fit for the log.
+        self.record(&service, index, Outcome::new(outcome.status, public_line(&outcome.output)), now);
+        Ok(())
+    }
+
+    /// Fails the checks whose report has expired, and removes the services whose check has failed for too long.
+    pub(in crate::local) fn handle_deadlines(&mut self, now: Instant) {
+        let due = self.checks.deadlines().take_while(|(time, _)| *time <= now);
+        let due: Vec<String> = due.map(|(_, id)| id.clone()).collect();
+        for id in due {
+            self.handle_deadlines_of(&id, now);
+        }
+    }
+
+    fn handle_deadlines_of(&mut self, id: &str, now: Instant) {
+        let checks = self.checks.of(id);
+        if let Some(RunningCheck { check, .. }) = checks.iter().find(|running| running.removes_service(now)) {
+            let (name, time) = (&check.name, go_duration(check.remove_after.unwrap_or_default()));
+            log::warn!(target: "agent", "removed service '{id}': its check '{name}' has failed for {time}");
+            self.remove(id);
+            return;
+        }
+
+        let errors: Vec<_> = checks.iter().map(|running| running.expiry_error(now)).collect();
+        for (index, error) in errors.into_iter().enumerate() {
+            let Some(error) = error else { continue };
+            self.record(id, index, Err(error).into(), now);
+            self.checks.change(id, |checks| checks[index].forget_report());
+        }
+    }
+
+    pub(super) fn record(&mut self, id: &str, index: usize, outcome: Outcome, now: Instant) {
+        let Some(running) = self.checks.of(id).get(index) else { return };
+        let (name, has_ttl) = (running.check.name.clone(), running.ttl().is_some());
+        let (is_consul, sets_tag) = (running.check.details.is_some(), running.sets_tag);
+
+        let before = running.state.result(&name);
+        let has_changed = self.checks.change(id, |checks| checks[index].record(&outcome, now));
+        let after = self.checks.of(id)[index].state.result(&name);
+
+        self.effects.renews_ttl |= has_ttl && !after.is_failing;
+        if has_changed && has_ttl {
+            self.effects.save_service(id);
+        }
+        // The first reason of a failure is no heartbeat.
+        let lacks_reason = before.is_pending() || (before.is_failing && before.error.is_empty());
+        if after != before {
+            let change = if has_changed { Change::Status } else { Change::Text };
+            if sets_tag {
+                self.effects.announce(change);
+            } else if is_consul && !has_changed && !lacks_reason {
+                self.effects.new_outputs.insert(id.to_owned());
+            } else {
+                self.effects.announce_service(id, change);
+            }
+        }
+
+        let is_warning = outcome.status == CheckStatus::Warning;
+        let reason = if outcome.output.is_empty() { "no reason is given" } else { &outcome.output };
+        let result = Outcome::new(outcome.status, reason).into_result();
+        let owner = if id == NODE_ID { String::new() } else { format!(" of service '{id}'") };
+        if is_warning && has_changed {
+            log::warn!(target: "agent", "check '{name}'{owner} warns: {reason}");
+        } else {
+            log_result(format_args!("check '{name}'{owner}"), &result, has_changed);
+        }
+
+        if sets_tag && result.is_err() {
+            self.events.push(Event::Output { check: name.clone(), error: outcome.output });
+        }
+        let check = CheckKey::new((!sets_tag).then_some(id), &name);
+        self.events.push(Event::Result { check, has_failed: result.is_err(), is_failing: after.is_failing });
+    }
+
+    pub(super) fn list_checks(&mut self, id: &str) {
+        self.events.push(listing(Some(id), self.checks.defined(id)));
+    }
+}
+
+pub(super) fn listing(service: Option<&str>, checks: &[RunningCheck]) -> Event {
+    let checks =
+        checks.iter().map(|running| (running.check.name.clone(), running.state.is_failing())).collect();
+    Event::Checks { service: service.map(str::to_owned), checks }
+}
