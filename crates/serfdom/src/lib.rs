@@ -119,36 +119,26 @@ pub use identity::{ConversionError, Identity, NodeAddress};
 #[doc(hidden)]
 pub use node::auto_join::{progress::JoinProgress, retry::RetryJoin, sources::SeedSource};
 pub use node::error::{Error, MembershipError, StartError};
+pub use node::event::Event;
 pub use node::join::{JoinFailure, JoinFailures, Joined};
 pub use node::membership::Membership;
+pub use node::query_event::QueryEvent;
 pub use node::serf::Serf;
-pub use node::serf::event::Event;
-pub use node::serf::files::read_data_dir;
 #[doc(hidden)]
 pub use node::serf::files::{check_stored_trust, is_copied_data_dir};
 pub use node::serf::key_manager::KeyManager;
 pub use node::serf::member_list::MemberWatch;
 pub use node::serf::member_updates::{MemberUpdate, MemberUpdates};
-pub use node::serf::query_event::QueryEvent;
 pub use node::serf::query_responses::QueryResponses;
 pub use node::serf::request::Request;
 pub use node::serf::state::member_states::{MemberStateChange, MemberStateWatch, MemberStates};
-pub use node::serf::state::values::{SharedValue, SharedValues, ValueChange, ValueVersion, ValueWatch};
+pub use node::serf::state::values::{
+    SharedValue, SharedValues, ValueChange, ValueVersion, ValueWatch, read_data_dir,
+};
 pub use node::subscription::Events;
 pub use resolve::{AddressError, JoinAddress, ResolveError, Resolver, SocketResolver, SystemResolver};
-#[cfg(feature = "config")]
-#[doc(hidden)]
-pub use settings::table as settings_table;
-#[cfg(feature = "config")]
-pub use settings::{InvalidValue, Setting, Settings, SettingsError};
-pub use stats::{MetricsObserver, MetricsSnapshot, Stats};
-#[doc(hidden)]
-pub use store::files;
-#[doc(hidden)]
-pub use store::keyring::write_keyring;
-pub use store::snapshot::SnapshotError;
-pub use store::state::DataDirError;
-
+/// The protocol without I/O: settings of the gossip layer, limits, network coordinates, message formats.
+pub use serfdom_proto as proto;
 // The types of the protocol that most programs need.
 #[doc(inline)]
 pub use serfdom_proto::serf::state::{MemberState, StateError};
@@ -164,9 +154,18 @@ pub use serfdom_proto::swim::{
 };
 #[doc(inline)]
 pub use serfdom_proto::wire::encrypt::Key;
-
-/// The protocol without I/O: settings of the gossip layer, limits, network coordinates, message formats.
-pub use serfdom_proto as proto;
+#[cfg(feature = "config")]
+#[doc(hidden)]
+pub use settings::table as settings_table;
+#[cfg(feature = "config")]
+pub use settings::{InvalidValue, Setting, Settings, SettingsError};
+pub use stats::{MetricsObserver, MetricsSnapshot, Stats};
+#[doc(hidden)]
+pub use store::files;
+#[doc(hidden)]
+pub use store::keyring::write_keyring;
+pub use store::snapshot::SnapshotError;
+pub use store::state::DataDirError;
 
 /// The chapters of the library's manual.
 ///

@@ -105,9 +105,14 @@ impl<H: EventHandler> RequestSender<H> {
     where
         H::Error: From<Closed>,
     {
+        self.submit(id, command).await.map_err(|_| Closed)?
+    }
+
+    /// Queues a command that has this ID. The channel for its result closes if the driver stops.
+    pub(crate) fn submit(&self, id: CommandId, command: Command<H>) -> oneshot::Receiver<CommandResult<H>> {
         let (caller, result) = oneshot::channel();
-        self.push(Request::Execute { id, command, caller })?;
-        result.await.map_err(|_| Closed)?
+        let _ = self.push(Request::Execute { id, command, caller });
+        result
     }
 
     /// Like [`Self::execute`], but `make` reads the machine. No other input runs between `make` and its command.

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use futures_core::Stream;
 
 use crate::mutex::Mutex;
-use crate::node::serf::event::Event;
+use crate::node::event::Event;
 
 /// A subscription to events, which is also a [`Stream`]. It has its own queue, so a slow subscriber delays no
 /// others.

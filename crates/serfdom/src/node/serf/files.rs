@@ -1,6 +1,6 @@
 //! The files of a Serf node: opened at the start, and written while it runs.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use serfdom_proto::serf::snapshot::Snapshot;
@@ -9,13 +9,11 @@ use serfdom_proto::serf::trust::TrustError;
 
 use crate::config::Config;
 use crate::node::error::StartError;
-use crate::node::serf::Serf;
-use crate::node::serf::state::values::SharedValue;
 use crate::runtime::{self, Runtime};
 use crate::store::flush::Flush;
 use crate::store::keyring::KeyringWriter;
 use crate::store::snapshot::SnapshotWriter;
-use crate::store::state::{self, Claimant, DataDir, DataDirError, OnDamage, Options, Problems, StateWriter};
+use crate::store::state::{self, Claimant, DataDir, OnDamage, Options, Problems, StateWriter};
 
 /// The files of a node that is starting.
 #[derive(Default)]
@@ -81,27 +79,6 @@ fn claimant(config: &Config) -> Claimant {
     }
 }
 
-/// Reads the shared values in a [data directory](Config::data_dir), sorted by key. It takes no lock and changes
-/// nothing, so a node may be running. It blocks while it reads.
-///
-/// Of a damaged file, it returns the values before the damage, and the damage. Later writes may have changed or
-/// deleted those values. A directory that has only some of the values has [`DataDirError::Incomplete`] as its damage.
-/// [`DataDirError::Cut`] is harmless after a crash or during a write, but also the sign of an interrupted copy.
-///
-/// # Errors
-/// The directory has no state file, or that cannot be opened, or has a newer format.
-pub fn read_data_dir(path: &Path) -> Result<(Vec<SharedValue>, Option<DataDirError>), DataDirError> {
-    let (stored, damage) = state::read(path)?;
-    let has_gaps = !stored.is_complete && !stored.values.is_empty();
-    let damage = match damage {
-        None | Some(DataDirError::Cut { .. }) if has_gaps => {
-            Some(DataDirError::Incomplete { path: path.to_owned() })
-        }
-        damage => damage,
-    };
-    Ok((stored.values.into_iter().filter_map(SharedValue::of).collect(), damage))
-}
-
 /// Checks that the credential of a configuration fits its data directory, as far as that can be read. It changes nothing.
 ///
 /// # Errors
@@ -117,14 +94,6 @@ pub fn check_stored_trust(config: &Config) -> Result<(), TrustError> {
 /// the start, which makes this node the owner of the directory.
 pub fn is_copied_data_dir(config: &Config) -> bool {
     config.data_dir.as_ref().is_some_and(|path| state::is_copy(path, &claimant(config)))
-}
-
-impl Serf {
-    /// Whether the start has locked the data directory. With [`Config::survives_bad_disk`], a node may run without.
-    #[doc(hidden)]
-    pub fn has_locked_data_dir(&self) -> bool {
-        self.inner.problems.has_lock
-    }
 }
 
 impl OpenFiles {

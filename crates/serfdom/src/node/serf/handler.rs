@@ -15,16 +15,15 @@ use crate::driver::diagnostics::DriverStats;
 use crate::driver::handler::{Effect, EventHandler};
 use crate::driver::requests::RequestSender;
 use crate::node::auto_join::joiner::ListSubscribers;
+use crate::node::commands::Commands;
 use crate::node::error::Error;
-use crate::node::serf::event::Event;
+use crate::node::event::Event;
+use crate::node::query_event::QueryEvent;
 use crate::node::serf::files::FileWriters;
-#[cfg(feature = "trust")]
-use crate::node::serf::key_exchange::KeyWatcher;
 use crate::node::serf::member_updates::Followers;
-use crate::node::serf::query_event::QueryEvent;
 use crate::node::serf::request::{self, Recipient};
 use crate::node::serf::running_queries::RunningQueries;
-use crate::node::serf::state::watch::{Subject, Watch, Watchers};
+use crate::node::serf::state_watch::{Subject, Watch, Watchers};
 use crate::node::serf::subscribers::Subscribers;
 use crate::node::serf::types::TypeFilter;
 use crate::stats::{MetricsObserver, MetricsSnapshot, Stats};
@@ -37,12 +36,15 @@ const CLOCK_STEP_MIN: u64 = 1_000_000;
 pub(super) struct Observers {
     pub(super) metrics: Option<MetricsObserver>,
     pub(super) transitions: Option<TransitionObserver>,
-    #[cfg(feature = "trust")]
-    pub(super) keys: Option<KeyWatcher>,
+    pub(super) turns: Vec<TurnObserver>,
 }
+
+/// Runs after each iteration of the driver.
+pub(super) type TurnObserver = Box<dyn FnMut(&mut Node) + Send>;
 
 pub(crate) struct SerfHandler {
     requests: RequestSender<Self>,
+    commands: Commands,
     queries: RunningQueries,
     subscribers: Subscribers,
     members_version: watch::Sender<u64>,
@@ -70,6 +72,7 @@ impl SerfHandler {
         clock: Clock,
     ) -> Self {
         Self {
+            commands: Commands::new(requests.clone()),
             requests,
             queries: RunningQueries::default(),
             subscribers,
@@ -175,7 +178,7 @@ impl EventHandler for SerfHandler {
             serf::Event::Member(event) => self.subscribers.publish(&Event::Member(event)),
             serf::Event::User(event) => self.subscribers.publish(&Event::User(event)),
             serf::Event::Query(query) if self.types.admit(&query.source) => {
-                let query = QueryEvent::new(query, self.requests.clone(), &self.clock);
+                let query = QueryEvent::new(query, self.commands.clone(), &self.clock);
                 self.subscribers.publish(&Event::Query(query));
             }
             serf::Event::QueryReply { id, answer } if self.types.admit(answer.sender()) => {
@@ -197,7 +200,7 @@ impl EventHandler for SerfHandler {
                 self.followers.member_state_changed(name);
             }
             serf::Event::Request(request) => {
-                request::deliver(self.recipient.as_deref(), request, self.requests.clone(), &self.clock);
+                request::deliver(self.recipient.as_deref(), request, self.commands.clone(), &self.clock);
             }
             serf::Event::Seeds(list, event) => self.join_lists.publish(list, event),
             serf::Event::Snapshot(write) => self.write_snapshot(write),
@@ -220,9 +223,8 @@ impl EventHandler for SerfHandler {
         publish(&self.readiness, node.readiness(self.clock.now()));
         self.watchers.wake(node);
         self.followers.after_turn(node);
-        #[cfg(feature = "trust")]
-        if let Some(watcher) = &mut self.observers.keys {
-            watcher.after_turn(node);
+        for observe in &mut self.observers.turns {
+            observe(node);
         }
 
         if let Some(observer) = &self.observers.metrics {

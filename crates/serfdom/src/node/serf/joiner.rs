@@ -7,13 +7,13 @@ use serfdom_proto::serf::{Command, Node, NodeState, Outcome};
 use serfdom_proto::swim::{Peer, SeedCommand, SeedEvent};
 use tokio::sync::mpsc;
 
+use crate::driver::Driver;
 use crate::driver::requests::{Closed, RequestSender};
 use crate::driver::shared::SharedMachine;
 use crate::identity::NodeAddress;
 use crate::node::auto_join::joiner::{Joiner, Pending};
 use crate::node::error::Error;
 use crate::node::join::{JoinTargets, Joined};
-use crate::node::serf::Inner;
 use crate::node::serf::handler::SerfHandler;
 #[cfg(feature = "trust")]
 use crate::node::serf::key_exchange::KeyExchange;
@@ -36,13 +36,17 @@ pub(super) struct SerfJoiner<A> {
 }
 
 impl<A: NodeAddress> SerfJoiner<A> {
-    pub(super) fn new<I>(serf: &Inner<I, A>, old_events: OldEvents) -> Self {
+    pub(super) fn new(
+        driver: &Driver<SerfHandler>,
+        old_events: OldEvents,
+        #[cfg(feature = "trust")] key_exchange: Option<KeyExchange>,
+    ) -> Self {
         Self {
-            requests: serf.driver.requests().clone(),
-            node: serf.driver.machine().clone(),
+            requests: driver.requests().clone(),
+            node: driver.machine().clone(),
             old_events,
             #[cfg(feature = "trust")]
-            key_exchange: serf.key_exchange.clone(),
+            key_exchange,
             addresses: PhantomData,
         }
     }

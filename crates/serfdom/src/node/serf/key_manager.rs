@@ -6,17 +6,15 @@ use std::io;
 #[cfg(feature = "trust")]
 use serfdom_proto::serf::trust::Record;
 use serfdom_proto::serf::{Command, KeyOperation, KeyReport, QueryReply};
-use serfdom_proto::swim::{Address, KeyChange, Name};
+use serfdom_proto::swim::{Address, Name};
 use serfdom_proto::wire::encrypt::Key;
-use tokio::sync::oneshot;
 
-use crate::driver::requests::{RequestSender, new_command_id};
 use crate::identity::{Identity, NodeAddress};
 use crate::node::error::Error;
 use crate::node::serf::Serf;
-use crate::node::serf::handler::SerfHandler;
 #[cfg(feature = "trust")]
 use crate::node::serf::key_exchange::KeyExchange;
+use crate::node::serf::local_keys::{store_keys, use_keys};
 
 /// Lists and changes the keys of all nodes. Returned by [`Serf::keys`].
 ///
@@ -192,36 +190,4 @@ impl KeyManager<'_> {
             .as_ref()
             .ok_or_else(|| io::Error::other("it has no invitation or no key"))
     }
-}
-
-/// Writes the keyring file, after the changes of earlier key queries.
-pub(super) async fn store_keys(requests: &RequestSender<SerfHandler>, keys: Vec<Key>) -> io::Result<()> {
-    let (sender, written) = oneshot::channel();
-    let queued = requests.run(move |handler, _| {
-        if let Some(writer) = handler.keyring_writer() {
-            writer.write(keys, move |result| drop(sender.send(result)));
-        }
-    });
-    queued.map_err(io::Error::other)?;
-
-    let result = written.await.map_err(|_| io::Error::other("the keyring file was not written"))?;
-    result.map_err(io::Error::other)
-}
-
-/// Replaces the `old` keys in memory. The first of the `new` ones becomes the primary key.
-pub(super) async fn use_keys(
-    requests: &RequestSender<SerfHandler>,
-    old: &[Key],
-    new: &[Key],
-) -> io::Result<()> {
-    let mut changes: Vec<_> = new.iter().cloned().map(KeyChange::Install).collect();
-    changes.extend(new.first().cloned().map(KeyChange::Use));
-    changes.extend(old.iter().filter(|key| !new.contains(key)).cloned().map(KeyChange::Remove));
-
-    // All are queued at once, so that a caller that stops waiting leaves no old key behind.
-    let Some(change) = changes.pop() else { return Ok(()) };
-    for change in changes {
-        requests.send(Command::ChangeKeys { id: new_command_id(), change }).map_err(io::Error::other)?;
-    }
-    requests.execute(|id| Command::ChangeKeys { id, change }).await.map(drop).map_err(io::Error::other)
 }

@@ -1,20 +1,20 @@
 //! [`Serf`], the handle to a node of a Serf cluster.
 
-pub(crate) mod event;
 pub(crate) mod files;
 pub(crate) mod handler;
 mod joiner;
 #[cfg(feature = "trust")]
 mod key_exchange;
 pub(crate) mod key_manager;
+mod local_keys;
 pub(crate) mod member_list;
 pub(crate) mod member_updates;
-pub(crate) mod query_event;
 pub(crate) mod query_responses;
 pub(crate) mod request;
 mod running_queries;
 mod start;
 pub(crate) mod state;
+mod state_watch;
 mod subscribers;
 mod types;
 
@@ -40,8 +40,8 @@ use crate::node::auto_join::progress::JoinProgress;
 use crate::node::auto_join::retry::RetryJoin;
 use crate::node::endpoint::Endpoint;
 use crate::node::error::{Error, StartError};
+use crate::node::event::Event;
 use crate::node::join::Joined;
-use crate::node::serf::event::Event;
 use crate::node::serf::handler::SerfHandler;
 use crate::node::serf::joiner::{OldEvents, SerfJoiner};
 #[cfg(feature = "trust")]
@@ -53,7 +53,7 @@ use crate::node::serf::query_responses::QueryResponses;
 use crate::node::serf::request::Request;
 use crate::node::serf::state::member_states::MemberStates;
 use crate::node::serf::state::values::SharedValues;
-use crate::node::serf::state::watch::Subject;
+use crate::node::serf::state_watch::Subject;
 use crate::node::serf::subscribers::subscription;
 use crate::node::serf::types::{TypeFilter, convert_member};
 use crate::node::subscription::Events;
@@ -142,6 +142,12 @@ impl Serf {
     /// advertise is found, or there is no runtime.
     pub async fn start(config: Config) -> Result<(Self, Events), StartError> {
         Self::start_typed(config).await
+    }
+
+    /// Whether the start has locked the data directory. With [`Config::survives_bad_disk`], a node may run without.
+    #[doc(hidden)]
+    pub fn has_locked_data_dir(&self) -> bool {
+        self.inner.problems.has_lock
     }
 }
 
@@ -751,7 +757,12 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     }
 
     fn joiner(&self, old_events: OldEvents) -> SerfJoiner<A> {
-        SerfJoiner::new(&self.inner, old_events)
+        SerfJoiner::new(
+            &self.inner.driver,
+            old_events,
+            #[cfg(feature = "trust")]
+            self.inner.key_exchange.clone(),
+        )
     }
 
     /// The lock for key queries: changes are exclusive, lists are shared.

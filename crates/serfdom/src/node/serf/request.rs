@@ -8,10 +8,9 @@ use serfdom_proto::serf::{self, Command, RequestKey};
 use serfdom_proto::swim::Name;
 
 use crate::clock::Clock;
-use crate::driver::requests::{RequestSender, new_command_id};
 use crate::identity::{Identity, convert_name};
+use crate::node::commands::Commands;
 use crate::node::error::Error;
-use crate::node::serf::handler::SerfHandler;
 use crate::node::subscription::{self, EventSender, Events, Overflow};
 
 /// A request that a member has sent to this node with [`Serf::request`](crate::Serf::request). Dropping it without a
@@ -66,7 +65,7 @@ impl<I> Request<I> {
 /// Answers one request, at the latest when it is dropped. The node ignores all answers but the first.
 struct Responder {
     key: RequestKey,
-    node: RequestSender<SerfHandler>,
+    node: Commands,
     /// The reason for the rejection at the drop.
     reason: &'static str,
 }
@@ -81,7 +80,7 @@ impl Responder {
 impl Drop for Responder {
     fn drop(&mut self) {
         let response = Err(self.reason.into());
-        let _ = self.node.send(Command::Reply { id: new_command_id(), key: self.key, response });
+        self.node.send(|id| Command::Reply { id, key: self.key, response });
     }
 }
 
@@ -118,7 +117,7 @@ pub(super) fn queue<I: Identity>() -> (Box<dyn Recipient>, Events<Request<I>>) {
 pub(super) fn deliver(
     recipient: Option<&dyn Recipient>,
     request: serf::Request,
-    node: RequestSender<SerfHandler>,
+    node: Commands,
     clock: &Clock,
 ) {
     let serf::Request { key, from, body, timeout, role, .. } = request;

@@ -13,7 +13,7 @@ use crate::identity::{Identity, NodeAddress, convert_name};
 use crate::node::auto_join;
 use crate::node::endpoint::{self, Binding};
 use crate::node::error::StartError;
-use crate::node::serf::event::Event;
+use crate::node::event::Event;
 use crate::node::serf::files::{self, OpenFiles};
 use crate::node::serf::handler::{Observers, SerfHandler};
 use crate::node::serf::joiner::OldEvents;
@@ -89,7 +89,9 @@ async fn run<I: Identity, A: NodeAddress>(
         metrics: config.metrics,
         transitions: config.transitions,
         #[cfg(feature = "trust")]
-        keys: key_exchange.as_ref().map(KeyExchange::watcher),
+        turns: key_exchange.iter().map(KeyExchange::watcher).collect(),
+        #[cfg(not(feature = "trust"))]
+        turns: Vec::new(),
     };
     let handler =
         SerfHandler::new(requests.sender(), subscribers, types.clone(), observers, writers, endpoint.clock());

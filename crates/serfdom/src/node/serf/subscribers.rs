@@ -1,7 +1,7 @@
 //! The subscribers of a Serf node. Each receives the events in the program's types.
 
 use crate::identity::{Identity, NodeAddress};
-use crate::node::serf::event::Event;
+use crate::node::event::Event;
 use crate::node::serf::types::convert_event;
 use crate::node::subscription::{self, EventSender, Events, Overflow};
 

@@ -10,7 +10,7 @@ use serfdom_proto::serf::{Member, MemberEvent, Policies, QueryReply};
 use serfdom_proto::swim::{Address, Claim, Name, Refusal};
 
 use crate::identity::{Identity, NodeAddress, convert_name};
-use crate::node::serf::event::Event;
+use crate::node::event::Event;
 
 /// Limit for the bytes of a rejected name in a message.
 const SHOWN_MAX: usize = 128;

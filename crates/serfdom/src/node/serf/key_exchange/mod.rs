@@ -32,7 +32,7 @@ use self::view::Records;
 use crate::config::Config;
 use crate::driver::requests::RequestSender;
 use crate::node::endpoint::Binding;
-use crate::node::serf::handler::SerfHandler;
+use crate::node::serf::handler::{SerfHandler, TurnObserver};
 use crate::store::keyring::key_fingerprint;
 
 /// Most of its former keys that a running node remembers.
@@ -74,8 +74,9 @@ impl KeyExchange {
         (binding, Some(exchange))
     }
 
-    pub(super) fn watcher(&self) -> KeyWatcher {
-        KeyWatcher { exchange: self.clone(), primary: None, needs_proof: false }
+    pub(super) fn watcher(&self) -> TurnObserver {
+        let mut watcher = KeyWatcher { exchange: self.clone(), primary: None, needs_proof: false };
+        Box::new(move |node| watcher.after_turn(node))
     }
 
     /// Lets the next join ask these peers, even if their last handshake has failed.
@@ -157,7 +158,7 @@ impl KeyExchange {
 }
 
 /// Follows a node, and queues the work of its exchange.
-pub(super) struct KeyWatcher {
+struct KeyWatcher {
     exchange: KeyExchange,
     primary: Option<Key>,
     /// Whether the node has yet to look for the proof of that key.
@@ -165,7 +166,7 @@ pub(super) struct KeyWatcher {
 }
 
 impl KeyWatcher {
-    pub(super) fn after_turn(&mut self, node: &mut Node) {
+    fn after_turn(&mut self, node: &mut Node) {
         let KeyExchange { local, jobs, .. } = &self.exchange;
         let mismatches = node.take_key_mismatches();
         let Some(key) = node.gossip().keyring().keys().first() else { return };

@@ -12,7 +12,7 @@ use super::local::Local;
 use super::proofs::{Proofs, RotationProof};
 use super::session::SessionError;
 use super::view::{self, Records};
-use crate::node::serf::key_manager::{store_keys, use_keys};
+use crate::node::serf::local_keys::{store_keys, use_keys};
 use crate::store::keyring::key_fingerprint;
 
 /// Why a node has not taken the key of a peer.

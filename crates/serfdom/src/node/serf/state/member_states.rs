@@ -10,7 +10,7 @@ use crate::driver::Driver;
 use crate::identity::{Identity, NodeAddress, convert_name};
 use crate::node::error::Error;
 use crate::node::serf::handler::SerfHandler;
-use crate::node::serf::state::watch::{Subject, Unread, Watch};
+use crate::node::serf::state_watch::{Subject, Unread, Watch};
 use crate::node::serf::types::convert_member;
 
 type WithState<I, A> = (Member<I, A>, MemberState);

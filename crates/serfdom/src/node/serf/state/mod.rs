@@ -2,4 +2,3 @@
 
 pub(crate) mod member_states;
 pub(crate) mod values;
-pub(super) mod watch;

@@ -1,5 +1,6 @@
 //! Shared values: keys that every member can read and write.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,7 +11,9 @@ use serfdom_proto::swim::Name;
 use crate::driver::Driver;
 use crate::node::error::Error;
 use crate::node::serf::handler::SerfHandler;
-use crate::node::serf::state::watch::{Subject, Unread, Watch};
+use crate::node::serf::state_watch::{Subject, Unread, Watch};
+use crate::store;
+use crate::store::state::DataDirError;
 
 /// The shared values of a cluster. Returned by [`Serf::values`](crate::Serf::values).
 ///
@@ -373,4 +376,25 @@ fn read_entries(node: &Node, prefix: &str, unread: Unread) -> Result<Vec<(Name, 
         entries.push((key, entry));
     }
     Ok(entries)
+}
+
+/// Reads the shared values in a [data directory](crate::Config::data_dir), sorted by key. It takes no lock and changes
+/// nothing, so a node may be running. It blocks while it reads.
+///
+/// Of a damaged file, it returns the values before the damage, and the damage. Later writes may have changed or
+/// deleted those values. A directory that has only some of the values has [`DataDirError::Incomplete`] as its damage.
+/// [`DataDirError::Cut`] is harmless after a crash or during a write, but also the sign of an interrupted copy.
+///
+/// # Errors
+/// The directory has no state file, or that cannot be opened, or has a newer format.
+pub fn read_data_dir(path: &Path) -> Result<(Vec<SharedValue>, Option<DataDirError>), DataDirError> {
+    let (stored, damage) = store::state::read(path)?;
+    let has_gaps = !stored.is_complete && !stored.values.is_empty();
+    let damage = match damage {
+        None | Some(DataDirError::Cut { .. }) if has_gaps => {
+            Some(DataDirError::Incomplete { path: path.to_owned() })
+        }
+        damage => damage,
+    };
+    Ok((stored.values.into_iter().filter_map(SharedValue::of).collect(), damage))
 }

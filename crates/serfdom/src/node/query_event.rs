@@ -7,9 +7,8 @@ use serfdom_proto::serf::{self, Command, QueryKey};
 use serfdom_proto::swim::Name;
 
 use crate::clock::Clock;
-use crate::driver::requests::RequestSender;
+use crate::node::commands::Commands;
 use crate::node::error::Error;
-use crate::node::serf::handler::SerfHandler;
 
 /// A query from a member of the cluster that this node may answer. Two events are equal if they are the same
 /// query.
@@ -51,19 +50,19 @@ pub struct QueryEvent<I = Name> {
     #[cfg_attr(feature = "serde", serde(skip))]
     #[debug(skip)]
     #[partial_eq(skip)]
-    requests: RequestSender<SerfHandler>,
+    node: Commands,
 }
 
 impl QueryEvent {
-    pub(super) fn new(event: serf::QueryEvent, requests: RequestSender<SerfHandler>, clock: &Clock) -> Self {
+    pub(super) fn new(event: serf::QueryEvent, node: Commands, clock: &Clock) -> Self {
         let serf::QueryEvent { key, ltime, name, payload, source, timeout, .. } = event;
-        Self { ltime, name, payload, source, deadline: clock.deadline(timeout), key, requests }
+        Self { ltime, name, payload, source, deadline: clock.deadline(timeout), key, node }
     }
 
     /// The same query, with its source in the program's type.
     pub(super) fn with_source<I>(&self, source: I) -> QueryEvent<I> {
-        let Self { ltime, name, payload, deadline, key, requests, .. } = self.clone();
-        QueryEvent { ltime, name, payload, source, deadline, key, requests }
+        let Self { ltime, name, payload, deadline, key, node, .. } = self.clone();
+        QueryEvent { ltime, name, payload, source, deadline, key, node }
     }
 }
 
@@ -77,7 +76,7 @@ impl<I> QueryEvent<I> {
     pub async fn respond(&self, payload: impl Into<Vec<u8>>) -> Result<(), Error> {
         let key = self.key;
         let payload = payload.into();
-        self.requests.execute(|id| Command::Respond { id, key, payload }).await?;
+        self.node.execute(|id| Command::Respond { id, key, payload }).await?;
         Ok(())
     }
 }

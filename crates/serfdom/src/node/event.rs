@@ -5,7 +5,7 @@ use std::fmt;
 use serfdom_proto::serf::{MemberEvent, UserEvent};
 use serfdom_proto::swim::{Address, Escaped, Name};
 
-use crate::node::serf::query_event::QueryEvent;
+use crate::node::query_event::QueryEvent;
 
 /// Something that happened in the cluster.
 ///
