@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
+use serfdom::Tags;
 use serfdom_discovery::definition::NODE_ID;
 use serfdom_discovery::local::error::RegistryError;
 use serfdom_discovery::node::Node;
@@ -104,14 +105,11 @@ impl Access {
     }
 
     /// No token sets tags. Peers would omit those that the role of this node does not allow.
-    pub(super) fn require_tags<T: AsRef<[u8]>>(
-        &self,
-        tags: impl IntoIterator<Item = (T, T)>,
-    ) -> Result<(), Refusal> {
+    pub(super) fn require_tags(&self, tags: &Tags) -> Result<(), Refusal> {
         self.require(Need::RpcAuth)?;
 
         let Some(role) = self.core.own_role() else { return Ok(()) };
-        Ok(tags.into_iter().try_for_each(|(key, value)| role.require_tag(key.as_ref(), value.as_ref()))?)
+        Ok(tags.iter().try_for_each(|(key, value)| role.require_tag(key.as_ref(), value.as_ref()))?)
     }
 
     /// A registration also needs the right for the service that it replaces.

@@ -12,21 +12,3 @@ mod operations;
 pub(crate) mod peers;
 pub(crate) mod rpc;
 mod server;
-
-use std::time::Duration;
-
-use crate::support::logging::log_limiter::LogLimiter;
-
-/// Delay of the response to a wrong token, against guessing. Other clients do not wait.
-const WRONG_TOKEN_DELAY: Duration = Duration::from_secs(1);
-
-/// Rate-limited log lines about the errors of a server's clients, by kind.
-#[derive(Debug)]
-struct ClientErrorLogs {
-    /// Requests without a valid token.
-    auth: LogLimiter,
-    /// Messages that violate the protocol.
-    protocol: LogLimiter,
-    /// Messages that were dropped for slow clients.
-    slow: LogLimiter,
-}

@@ -19,6 +19,19 @@ use crate::support::logging::log_limiter::LogLimiter;
 
 /// Pause after a socket has failed, for example because the process has no file descriptors left.
 pub(super) const ERROR_PAUSE: Duration = Duration::from_millis(100);
+/// Delay of the response to a wrong token, against guessing. Other clients do not wait.
+pub(super) const WRONG_TOKEN_DELAY: Duration = Duration::from_secs(1);
+
+/// Rate-limited log lines about the errors of a server's clients, by kind.
+#[derive(Debug)]
+pub(super) struct ClientErrorLogs {
+    /// Requests without a valid token.
+    pub(super) auth: LogLimiter,
+    /// Messages that violate the protocol.
+    pub(super) protocol: LogLimiter,
+    /// Messages that were dropped for slow clients.
+    pub(super) slow: LogLimiter,
+}
 
 /// A socket that accepts connections.
 pub(super) trait Listener: Send + Sync + 'static {
@@ -177,7 +190,8 @@ async fn accept_clients<P: Protocol>(protocol: Arc<P>, listener: P::Listener, co
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::Ordering::Relaxed;
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -9,9 +9,9 @@ use tokio::time::timeout;
 
 use super::connect::connect;
 use super::curves::{Curves, may_lack_curve};
+use super::error::AttemptError;
 use super::tls::{self, Protocol, Tls, Trust};
 use super::url::{bracketed, without_zone};
-use crate::support::text::os_error;
 
 /// How long a check waits for the orderly end of a connection.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -62,7 +62,7 @@ impl Endpoint {
     }
 
     /// Opens a connection, and closes it.
-    pub(super) async fn attempt(&self) -> Result<(), String> {
+    pub(super) async fn attempt(&self) -> Result<(), AttemptError> {
         let stream = self.open(Protocol::Unknown).await?;
         if self.tls.is_some() {
             tokio::spawn(close(stream));
@@ -70,14 +70,18 @@ impl Endpoint {
         Ok(())
     }
 
-    pub(super) async fn open(&self, protocol: Protocol) -> Result<Box<dyn Stream>, String> {
+    pub(super) async fn open(&self, protocol: Protocol) -> Result<Box<dyn Stream>, AttemptError> {
         let Some(tls) = &self.tls else { return Ok(Box::new(self.connect().await?)) };
 
-        let name = tls.handshake_name(self.server_name()).map_err(|error| tls.describe_setup(&error))?;
+        let name = tls
+            .handshake_name(self.server_name())
+            .map_err(|error| AttemptError::TlsSetup(tls.describe_setup(&error)))?;
         let mut curves = Curves::Implemented;
         loop {
-            let connector =
-                tls.connector(protocol, curves).await.map_err(|error| tls.describe_setup(&error))?;
+            let connector = tls
+                .connector(protocol, curves)
+                .await
+                .map_err(|error| AttemptError::TlsSetup(tls.describe_setup(&error)))?;
             let error = match connector.connect(name.clone(), self.connect().await?).await {
                 Ok(stream) => return Ok(Box::new(stream)),
                 Err(error) => error,
@@ -85,16 +89,15 @@ impl Endpoint {
 
             if curves == Curves::WithP521 || tls.trust != Trust::Any || !may_lack_curve(&error) {
                 let problem = tls::describe(&error, tls.dialect, protocol);
-                return Err(format!("TLS with {} failed: {problem}", self.address()));
+                return Err(AttemptError::Handshake { address: self.address(), problem });
             }
             curves = Curves::WithP521;
         }
     }
 
-    async fn connect(&self) -> Result<TcpStream, String> {
+    async fn connect(&self) -> Result<TcpStream, AttemptError> {
         let connected = connect(&self.host, self.port).await;
-        let stream = connected
-            .map_err(|error| format!("cannot connect to {}: {}", self.address(), os_error(&error)))?;
+        let stream = connected.map_err(|source| AttemptError::Connect { address: self.address(), source })?;
 
         // A request would otherwise wait for the acknowledgment of a handshake.
         let _ = stream.set_nodelay(true);

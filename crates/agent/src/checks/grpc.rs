@@ -11,6 +11,7 @@ use percent_encoding::percent_decode;
 
 use super::dialect::Dialect;
 use super::endpoint::{Endpoint, InvalidAddress};
+use super::error::AttemptError;
 use super::http2;
 use super::response::SERVER_MESSAGE;
 use super::tls::Tls;
@@ -38,9 +39,9 @@ impl GrpcCheck {
     }
 
     /// The server receives `limit` as the deadline of the call.
-    pub(super) async fn attempt(&self, limit: Duration) -> Result<(), String> {
+    pub(super) async fn attempt(&self, limit: Duration) -> Result<(), AttemptError> {
         let (sender, connection) = http2::open(&self.server).await?;
-        let request = self.request(limit).map_err(|error| format!("the server name is invalid: {error}"))?;
+        let request = self.request(limit).map_err(AttemptError::ServerName)?;
 
         let result = http2::drive(connection, self.call(sender, request)).await;
         result.map_err(|error| http2::describe(&self.server, &error))?
@@ -67,13 +68,13 @@ impl GrpcCheck {
         &self,
         sender: SendRequest<Bytes>,
         request: Request<()>,
-    ) -> Result<Result<(), String>, h2::Error> {
+    ) -> Result<Result<(), AttemptError>, h2::Error> {
         let (response, mut upload) = sender.ready().await?.send_request(request, false)?;
         upload.send_data(message::request(&self.service).into(), true)?;
 
         let (head, mut download) = response.await?.into_parts();
         if head.status != StatusCode::OK {
-            return Ok(Err(format!("no gRPC response: HTTP status {}", head.status)));
+            return Ok(Err(AttemptError::NoGrpc(head.status)));
         }
         // A response without a message has its status in the headers.
         if head.headers.contains_key("grpc-status") {
@@ -83,7 +84,7 @@ impl GrpcCheck {
         let mut body = Vec::new();
         while let Some(chunk) = download.data().await.transpose()? {
             if body.len() + chunk.len() > BODY_MAX {
-                return Ok(Err(format!("the gRPC response is larger than {} KiB", BODY_MAX >> 10)));
+                return Ok(Err(AttemptError::LargeGrpcResponse { max: BODY_MAX }));
             }
             body.extend_from_slice(&chunk);
         }
@@ -92,7 +93,7 @@ impl GrpcCheck {
         Ok(self.result(&trailers, &body))
     }
 
-    fn result(&self, trailers: &HeaderMap, body: &[u8]) -> Result<(), String> {
+    fn result(&self, trailers: &HeaderMap, body: &[u8]) -> Result<(), AttemptError> {
         let code = trailers.get("grpc-status").and_then(|code| code.to_str().ok()?.parse::<u8>().ok());
         let mut error = match code {
             Some(0) => return health(body),
@@ -110,16 +111,16 @@ impl GrpcCheck {
             let text: Vec<u8> = percent_decode(encoded).collect();
             error += &format!(": {SERVER_MESSAGE} '{}'", logged_name(&text));
         }
-        Err(error)
+        Err(AttemptError::GrpcStatus(error))
     }
 }
 
-fn health(body: &[u8]) -> Result<(), String> {
-    let name = match message::serving_status(body).ok_or("the gRPC response has no valid message")? {
+fn health(body: &[u8]) -> Result<(), AttemptError> {
+    let name = match message::serving_status(body).ok_or(AttemptError::NoGrpcMessage)? {
         1 => return Ok(()),
         2 => "NOT_SERVING",
         3 => "SERVICE_UNKNOWN",
         _ => "UNKNOWN",
     };
-    Err(format!("the gRPC server reports {name}"))
+    Err(AttemptError::NotServing(name))
 }

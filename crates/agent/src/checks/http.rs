@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::dialect::Dialect;
 use super::endpoint::{CLOSE_TIMEOUT, Endpoint, Stream, close};
+use super::error::AttemptError;
 use super::request::Request;
 use super::response::{Head, read_head};
 use super::tls::{self, Protocol, Tls};
@@ -60,8 +61,8 @@ impl HttpCheck {
         let start = Instant::now();
         let (head, connection) = match timeout(limit, self.final_response()).await {
             Ok(Ok(exchanged)) => exchanged,
-            Ok(Err(error)) => return Outcome::new(CheckStatus::Failing, error),
-            Err(_) => return Outcome::new(CheckStatus::Failing, format!("timed out after {limit:?}")),
+            Ok(Err(error)) => return error.into(),
+            Err(_) => return AttemptError::Timeout(limit).into(),
         };
         let status = head.status;
 
@@ -91,7 +92,7 @@ impl HttpCheck {
         }
     }
 
-    async fn final_response(&self) -> Result<(Head, Connection), String> {
+    async fn final_response(&self) -> Result<(Head, Connection), AttemptError> {
         let mut request = self.request.clone();
         for _ in 0..REQUESTS_MAX {
             let (head, mut connection) = self.exchange(&request).await?;
@@ -107,17 +108,15 @@ impl HttpCheck {
             let _ = timeout(CLOSE_TIMEOUT, closing).await;
 
             if location.len() > LOCATION_MAX {
-                return Err(format!("the target of a redirect is longer than {} KiB", LOCATION_MAX >> 10));
+                return Err(AttemptError::LongRedirect { max: LOCATION_MAX });
             }
             let redirected = request.redirect(head.status, location, &self.request.url);
-            redirected.map_err(|cause| format!("the target of a redirect is not a valid URL: {cause}"))?;
+            redirected.map_err(|cause| AttemptError::InvalidRedirect(cause.to_string()))?;
         }
-        Err(format!(
-            "the server has sent {REQUESTS_MAX} redirects in a row; end the loop, or set the final URL"
-        ))
+        Err(AttemptError::RedirectLoop(REQUESTS_MAX))
     }
 
-    async fn exchange(&self, request: &Request) -> Result<(Head, Connection), String> {
+    async fn exchange(&self, request: &Request) -> Result<(Head, Connection), AttemptError> {
         let (url, dialect) = (&request.url, self.dialect());
         let server = Endpoint {
             host: url.host.clone(),
@@ -133,9 +132,7 @@ impl HttpCheck {
         match read_head(&mut connection, dialect).await {
             Ok(head) if request.method == "HEAD" => Ok((head.without_body(), connection)),
             Ok(head) => Ok((head, connection)),
-            Err(error) => {
-                Err(format!("no valid HTTP response: {}", tls::describe(&error, dialect, Protocol::Http1)))
-            }
+            Err(error) => Err(AttemptError::Http(tls::describe(&error, dialect, Protocol::Http1))),
         }
     }
 }

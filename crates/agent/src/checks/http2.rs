@@ -8,6 +8,7 @@ use h2::Ping;
 use h2::client::{Builder, SendRequest};
 
 use super::endpoint::{Endpoint, Stream};
+use super::error::AttemptError;
 use super::response::SERVER_MESSAGE;
 use super::tls::{self, Protocol};
 use crate::support::text::{logged_name, os_error};
@@ -17,7 +18,7 @@ const HEADERS_MAX: u32 = 64 << 10;
 
 type Connection = h2::client::Connection<Box<dyn Stream>>;
 
-pub(super) async fn open(server: &Endpoint) -> Result<(SendRequest<Bytes>, Connection), String> {
+pub(super) async fn open(server: &Endpoint) -> Result<(SendRequest<Bytes>, Connection), AttemptError> {
     let stream = server.open(Protocol::Http2).await?;
     let handshake = Builder::new().enable_push(false).max_header_list_size(HEADERS_MAX).handshake(stream);
     handshake.await.map_err(|error| describe(server, &error))
@@ -44,9 +45,9 @@ pub(super) async fn drive<T>(
 }
 
 /// Sends a PING frame, and waits for its acknowledgment.
-pub(super) async fn ping(server: &Endpoint) -> Result<(), String> {
+pub(super) async fn ping(server: &Endpoint) -> Result<(), AttemptError> {
     let (sender, mut connection) = open(server).await?;
-    let mut pings = connection.ping_pong().ok_or("the connection cannot send a ping")?;
+    let mut pings = connection.ping_pong().ok_or(AttemptError::NoPing)?;
 
     let exchange = async move {
         pings.ping(Ping::opaque()).await?;
@@ -57,7 +58,7 @@ pub(super) async fn ping(server: &Endpoint) -> Result<(), String> {
     drive(connection, exchange).await.map_err(|error| describe(server, &error))
 }
 
-pub(super) fn describe(server: &Endpoint, error: &h2::Error) -> String {
+pub(super) fn describe(server: &Endpoint, error: &h2::Error) -> AttemptError {
     let cause = match (error.get_io(), &server.tls) {
         (Some(error), Some(tls)) => tls::describe(error, tls.dialect, Protocol::Http2),
         (Some(error), None) => {
@@ -68,5 +69,5 @@ pub(super) fn describe(server: &Endpoint, error: &h2::Error) -> String {
         }
         (None, _) => format!("{error}; the server may need TLS, or speak another protocol"),
     };
-    format!("no valid HTTP/2 response from {}: {cause}", server.address())
+    AttemptError::Http2 { address: server.address(), cause }
 }

@@ -4,6 +4,7 @@ mod connect;
 mod curves;
 pub(crate) mod dialect;
 pub(crate) mod endpoint;
+mod error;
 pub(crate) mod grpc;
 pub(crate) mod http;
 mod http2;
@@ -19,9 +20,9 @@ pub(crate) mod url;
 mod verifier;
 
 use std::any::Any;
-use std::io;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 pub use serfdom_client::remote::services::CheckSettings;
 use serfdom_discovery::check::{self, Check, Outcome};
 use serfdom_discovery::service::CheckStatus;
@@ -29,10 +30,10 @@ use tokio::net::TcpStream;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use self::endpoint::Endpoint;
+use self::error::AttemptError;
 use self::grpc::GrpcCheck;
 use self::http::HttpCheck;
 use crate::support::shell;
-use crate::support::text::os_error;
 
 /// Minimum of `every`. Shorter intervals would keep the agent busy.
 pub(crate) const EVERY_MIN: Duration = Duration::from_millis(100);
@@ -100,26 +101,30 @@ pub(crate) async fn attempt(check: &Check) -> Outcome {
         Test::Grpc(call) => timeout(limit, Box::pin(call.attempt(limit))).await,
         Test::Ping(server) => timeout(limit, Box::pin(http2::ping(server))).await,
         Test::Connection(server) => timeout(limit, Box::pin(server.attempt())).await,
-        Test::Udp(server) => return Box::pin(udp::attempt(server, limit)).await.into(),
+        Test::Udp(server) => Ok(Box::pin(udp::attempt(server, limit)).await),
         Test::Invalid(error) => return Outcome::new(CheckStatus::Failing, error),
         Test::Program(args) => return attempt_program(args, limit).await,
         Test::Tcp(address) => timeout(limit, attempt_tcp(address)).await,
-        Test::Run(command) => timeout(limit, shell::run(command, None, limit)).await,
+        Test::Run(command) => timeout(limit, shell::run(command, None, limit).err_into()).await,
     };
-    result.unwrap_or_else(|_| Err(format!("timed out after {limit:?}"))).into()
+    match result {
+        Ok(Ok(())) => Outcome::new(CheckStatus::Passing, ""),
+        Ok(Err(error)) => error.into(),
+        Err(_) => AttemptError::Timeout(limit).into(),
+    }
 }
 
 async fn attempt_program(args: &[String], limit: Duration) -> Outcome {
     match shell::run_program(args, limit).await {
         Ok(()) => Outcome::new(CheckStatus::Passing, ""),
-        Err(failure) if failure.code == Some(1) => Outcome::new(CheckStatus::Warning, failure.text),
-        Err(failure) => Outcome::new(CheckStatus::Failing, failure.text),
+        Err(failure) if failure.code() == Some(1) => Outcome::new(CheckStatus::Warning, failure.to_string()),
+        Err(failure) => Outcome::new(CheckStatus::Failing, failure.to_string()),
     }
 }
 
 /// Opens a connection, and closes it.
-async fn attempt_tcp(address: &str) -> Result<(), String> {
-    let describe = |error: io::Error| format!("cannot connect to {address}: {}", os_error(&error));
+async fn attempt_tcp(address: &str) -> Result<(), AttemptError> {
+    let describe = |source| AttemptError::Connect { address: address.to_owned(), source };
 
     let addresses = connect::look_up(address).await.map_err(describe)?;
     TcpStream::connect(addresses.as_slice()).await.map_err(describe)?;

@@ -10,12 +10,12 @@ use tokio::time::{Instant, timeout};
 
 use super::connect::resolve;
 use super::endpoint::Endpoint;
-use crate::support::text::os_error;
+use super::error::AttemptError;
 
 /// Sends an empty datagram. Most servers ignore it, so only an error within `limit` is a failure.
-pub(super) async fn attempt(server: &Endpoint, limit: Duration) -> Result<(), String> {
+pub(super) async fn attempt(server: &Endpoint, limit: Duration) -> Result<(), AttemptError> {
     let result = exchange(server, limit).await;
-    result.map_err(|error| format!("cannot reach {} over UDP: {}", server.address(), os_error(&error)))
+    result.map_err(|source| AttemptError::Udp { address: server.address(), source })
 }
 
 async fn exchange(server: &Endpoint, limit: Duration) -> io::Result<()> {

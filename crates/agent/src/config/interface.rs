@@ -1,5 +1,6 @@
 //! Network interfaces, and the choice of the address to bind.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
@@ -15,15 +16,29 @@ pub(crate) struct Interface {
     pub(crate) index: Option<u32>,
 }
 
-/// Finds an interface by name, such as `eth0`. The error is the text for the operator.
-pub(crate) fn find(name: &str) -> Result<Interface, String> {
-    let entries = if_addrs::get_if_addrs();
-    let mut entries = entries.map_err(|e| format!("Failed to get interface addresses: {}", os_error(&e)))?;
+/// The texts are those of HashiCorp's agent.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InterfaceError {
+    #[error("Failed to get interface addresses: {}", os_error(.0))]
+    List(#[from] io::Error),
+    #[error("route ip+net: no such network interface")]
+    Unknown,
+    #[error("Interface '{0}' has no addresses")]
+    NoAddresses(String),
+    #[error("Failed to find usable address for interface '{0}'")]
+    NoUsableAddress(String),
+    #[error("Interface '{0}' has no '{1}' address")]
+    LacksAddress(String, IpAddr),
+}
+
+/// Finds an interface by name, such as `eth0`.
+pub(crate) fn find(name: &str) -> Result<Interface, InterfaceError> {
+    let mut entries = if_addrs::get_if_addrs()?;
     // An address may have a label, such as `eth0:1`. It still belongs to `eth0`.
     entries.retain(|entry| entry.name.split(':').next() == Some(name));
     // Interfaces without an address are not in the list. Only Linux shows them.
     if entries.is_empty() && (name.contains(['/', '.']) || !Path::new("/sys/class/net").join(name).exists()) {
-        return Err("route ip+net: no such network interface".to_owned());
+        return Err(InterfaceError::Unknown);
     }
     let addresses = entries.iter().map(if_addrs::Interface::ip).collect();
     Ok(Interface { name: name.to_owned(), addresses, index: entries.iter().find_map(|entry| entry.index) })
@@ -32,8 +47,8 @@ pub(crate) fn find(name: &str) -> Result<Interface, String> {
 impl Interface {
     /// Chooses the address to bind. A wildcard address is replaced with the interface's first address that is not
     /// link-local. For the IPv6 wildcard this is an IPv6 address. Any other address must belong to the interface.
-    pub(super) fn choose(&self, bind: SocketAddr) -> Result<SocketAddr, String> {
-        let (name, ip) = (&self.name, bind.ip());
+    pub(super) fn choose(&self, bind: SocketAddr) -> Result<SocketAddr, InterfaceError> {
+        let (name, ip) = (self.name.clone(), bind.ip());
         let chosen = self.addresses.iter().find(|address| match address {
             _ if !ip.is_unspecified() => **address == ip,
             IpAddr::V4(address) => !address.is_link_local() && ip.is_ipv4(),
@@ -41,11 +56,9 @@ impl Interface {
         });
         match chosen {
             Some(&chosen) => Ok((chosen, bind.port()).into()),
-            None if self.addresses.is_empty() => Err(format!("Interface '{name}' has no addresses")),
-            None if ip.is_unspecified() => {
-                Err(format!("Failed to find usable address for interface '{name}'"))
-            }
-            None => Err(format!("Interface '{name}' has no '{ip}' address")),
+            None if self.addresses.is_empty() => Err(InterfaceError::NoAddresses(name)),
+            None if ip.is_unspecified() => Err(InterfaceError::NoUsableAddress(name)),
+            None => Err(InterfaceError::LacksAddress(name, ip)),
         }
     }
 }

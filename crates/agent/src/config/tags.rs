@@ -34,11 +34,21 @@ pub(super) struct TagsFile {
     pub(super) warnings: Vec<String>,
 }
 
-/// Reads the tags from a file. A file that does not exist has none. The error is the text for the operator.
-pub(super) fn load(path: &Path) -> Result<TagsFile, String> {
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TagsFileError {
+    #[error("Failed to read tags file: {0}")]
+    Read(FileError),
+    #[error("Failed to decode tags file: {0}")]
+    Decode(String),
+    #[error("Failed to write tags file: {0}")]
+    Write(FileError),
+}
+
+/// Reads the tags from a file. A file that does not exist has none.
+pub(super) fn load(path: &Path) -> Result<TagsFile, TagsFileError> {
     let file = match files::read_text(path) {
         Err(error) if error.source.kind() == io::ErrorKind::NotFound => return Ok(TagsFile::default()),
-        file => file.map_err(|error| format!("Failed to read tags file: {error}"))?,
+        file => file.map_err(TagsFileError::Read)?,
     };
     let tags = decode(&file.text)?;
 
@@ -48,21 +58,21 @@ pub(super) fn load(path: &Path) -> Result<TagsFile, String> {
     Ok(TagsFile { tags, warnings })
 }
 
-fn decode(text: &str) -> Result<Tags, String> {
-    let tags: Option<BTreeMap<String, Option<String>>> = serde_json::from_str(text)
-        .map_err(|error| format!("Failed to decode tags file: {}", describe(text, &error)))?;
+fn decode(text: &str) -> Result<Tags, TagsFileError> {
+    let tags: Option<BTreeMap<String, Option<String>>> =
+        serde_json::from_str(text).map_err(|error| TagsFileError::Decode(describe(text, &error)))?;
     Ok(tags.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default())).collect_tree())
 }
 
 /// Why the content of a file is invalid. A file that cannot be read may be intact, so it has no damage.
-pub(crate) fn damage(path: &Path) -> Option<String> {
+pub(crate) fn damage(path: &Path) -> Option<TagsFileError> {
     decode(&files::read_text(path).ok()?.text).err()
 }
 
-/// Writes the tags to a file; see [`serfdom::files::replace`]. The error is the text for the operator.
-pub(crate) fn save(path: &Path, tags: &Tags) -> Result<(), String> {
+/// Writes the tags to a file; see [`serfdom::files::replace`].
+pub(crate) fn save(path: &Path, tags: &Tags) -> Result<(), TagsFileError> {
     serfdom::files::replace(path, json::to_string_pretty(tags).as_bytes())
-        .map_err(|error| format!("Failed to write tags file: {}", FileError::of("open", path)(error)))
+        .map_err(|error| TagsFileError::Write(FileError::of("open", path)(error)))
 }
 
 #[cfg(test)]

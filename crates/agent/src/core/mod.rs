@@ -1,7 +1,7 @@
 //! The core of a running agent: everything that clients can read or change.
 //!
-//! The servers in [`crate::api`] decode a request, call one method of [`Core`], and encode its result. The core imports
-//! none of them. The `Display` of its errors is the text for clients, in the words of HashiCorp's agent.
+//! Servers read from [`Core`] what every client may see. All else goes through an operation, which checks the right.
+//! The `Display` of its errors is the text for clients, in the words of HashiCorp's agent.
 
 mod admin;
 pub(crate) mod availability;

@@ -1,9 +1,12 @@
 //! The tokens of the setting `tokens`, and their rights.
 
+use std::sync::Arc;
+
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::INTERNAL_PREFIX;
 use serfdom::proto::serf::trust::{TrustError, covers_name, covers_prefix, is_pattern};
+use serfdom_discovery::local::error::RegistryError;
 use subtle::ConstantTimeEq;
 
 use crate::support::text::logged_name;
@@ -204,6 +207,12 @@ pub fn token_entry(name: &str, secret: &str, rights: &[(&str, Vec<String>)]) -> 
     let token: Token = serde_json::from_value(entry).map_err(|error| error.to_string())?;
     token.validate().map_err(|error| error.to_string())?;
     serde_json::to_string(&token).map_err(|error| error.to_string())
+}
+
+impl From<Refusal> for RegistryError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(Arc::new(refusal))
+    }
 }
 
 #[cfg(test)]

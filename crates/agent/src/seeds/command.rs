@@ -13,14 +13,25 @@ use crate::support::text::logged_name;
 /// Maximum size of the output, in bytes. It holds 20,000 addresses of IPv6.
 const OUTPUT_MAX: usize = 1 << 20;
 
+/// Why a command has given no address.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NoAddress {
+    #[error(transparent)]
+    Failed(#[from] shell::CommandError),
+    #[error("the command printed no address")]
+    Empty,
+    #[error("the command printed no valid address: {0}")]
+    Invalid(String),
+}
+
 /// Runs a command, and returns at least one address. `name` is for the warning about invalid lines.
-pub(super) async fn run(name: &str, script: &str, limit: Duration) -> Result<Vec<String>, String> {
+pub(super) async fn run(name: &str, script: &str, limit: Duration) -> Result<Vec<String>, NoAddress> {
     let output = shell::output(script, limit, OUTPUT_MAX).await?;
 
     let Listing { addresses, first_error, invalid_lines } = Listing::parse(&output);
     match first_error {
-        None if addresses.is_empty() => Err("the command printed no address".to_owned()),
-        Some(error) if addresses.is_empty() => Err(format!("the command printed no valid address: {error}")),
+        None if addresses.is_empty() => Err(NoAddress::Empty),
+        Some(error) if addresses.is_empty() => Err(NoAddress::Invalid(error)),
         Some(error) => {
             log::warn!(target: "agent", "seed source {name}: {error}; ignored_lines={invalid_lines}");
             Ok(addresses)

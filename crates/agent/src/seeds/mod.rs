@@ -141,9 +141,9 @@ impl Source {
     /// Runs the command, or looks up the name. Returns 1 to [`ADDRESSES_MAX`] addresses in random order.
     pub(crate) async fn ask(&self) -> Result<Vec<String>, ResolveError> {
         let mut addresses = match &self.kind {
-            Kind::Command(script) => {
-                command::run(&self.name, script, TIMEOUT).await.map_err(ResolveError::Command)?
-            }
+            Kind::Command(script) => command::run(&self.name, script, TIMEOUT)
+                .await
+                .map_err(|error| ResolveError::Command(error.to_string()))?,
             Kind::Srv(name) => {
                 srv::look_up(name, TIMEOUT).await.map_err(|reason| ResolveError::lookup(name, reason))?
             }

@@ -9,7 +9,7 @@ use domain::base::{Message, MessageBuilder, Name, ParsedName, Rtype};
 use domain::rdata::Srv;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::timeout;
 
 use super::resolv_conf::ResolvConf;
@@ -21,9 +21,24 @@ const DATAGRAM_MAX: usize = 4096;
 
 type Packet = Message<Vec<u8>>;
 
-/// Why no server has given the records of a name, or said that it has none.
+/// Why a name has given no address.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+pub(super) enum LookupError {
+    #[error("dnssrv+ does not work on Windows; use a host name or exec=")]
+    Windows,
+    #[error("not a domain name")]
+    InvalidName,
+    #[error(transparent)]
+    Thread(#[from] JoinError),
+    #[error("timed out after {0:?}")]
+    Timeout(Duration),
+    #[error("no SRV records")]
+    NoRecords,
+    /// One name of the search list has no records, and another one was rejected.
+    #[error("no SRV records, and {0}")]
+    PartlyRejected(Box<Self>),
+    #[error("{0}; /etc/resolv.conf {1}")]
+    WithFlaw(Box<Self>, String),
     #[error("no answer from {0}: {1}")]
     NoAnswer(SocketAddr, String),
     #[error("{0} answered {1} for {2}")]
@@ -31,22 +46,25 @@ enum Failure {
 }
 
 /// Returns `HOST.:PORT` for each record, and at least one. A join contacts all, so priority and weight do not matter.
-pub(super) async fn look_up(name: &str, limit: Duration) -> Result<Vec<String>, String> {
+pub(super) async fn look_up(name: &str, limit: Duration) -> Result<Vec<String>, LookupError> {
     if cfg!(windows) {
-        return Err("dnssrv+ does not work on Windows; use a host name or exec=".to_owned());
+        return Err(LookupError::Windows);
     }
-    let (name, port) = srv_name(name).ok_or("not a domain name")?;
+    let (name, port) = srv_name(name).ok_or(LookupError::InvalidName)?;
 
     // The file can change while the agent runs.
-    let conf = spawn_blocking(ResolvConf::read).await.map_err(|error| error.to_string())?;
-    let cause = conf.flaw.map(|flaw| format!("; /etc/resolv.conf {flaw}")).unwrap_or_default();
+    let conf = spawn_blocking(ResolvConf::read).await?;
+    let flaw = conf.flaw;
 
     let result = timeout(limit, search(conf, name, port)).await;
-    result.unwrap_or_else(|_| Err(format!("timed out after {limit:?}"))).map_err(|error| error + &cause)
+    result.unwrap_or(Err(LookupError::Timeout(limit))).map_err(|error| match flaw {
+        Some(flaw) => LookupError::WithFlaw(Box::new(error), flaw.to_string()),
+        None => error,
+    })
 }
 
 /// Tries the names of the search list until one has records.
-async fn search(mut conf: ResolvConf, name: &str, port: Option<u16>) -> Result<Vec<String>, String> {
+async fn search(mut conf: ResolvConf, name: &str, port: Option<u16>) -> Result<Vec<String>, LookupError> {
     let mut rejection = None;
     let mut is_denied = false;
 
@@ -57,15 +75,15 @@ async fn search(mut conf: ResolvConf, name: &str, port: Option<u16>) -> Result<V
             Ok(targets) if targets.is_empty() => is_denied = true,
             Ok(targets) => return Ok(targets),
             // Each further name would take another timeout.
-            Err(failure @ Failure::NoAnswer(..)) => return Err(failure.to_string()),
+            Err(failure @ LookupError::NoAnswer(..)) => return Err(failure),
             Err(failure) => rejection = rejection.or(Some(failure)),
         }
     }
 
     Err(match rejection {
-        Some(rejection) if is_denied => format!("no SRV records, and {rejection}"),
-        Some(rejection) => rejection.to_string(),
-        None => "no SRV records".to_owned(),
+        Some(rejection) if is_denied => LookupError::PartlyRejected(Box::new(rejection)),
+        Some(rejection) => rejection,
+        None => LookupError::NoRecords,
     })
 }
 
@@ -80,7 +98,7 @@ fn query(name: &str) -> Option<Packet> {
 }
 
 /// Asks the servers in turn. One that fails moves to the end, so that it delays no other name of the search list.
-async fn ask_servers(conf: &mut ResolvConf, query: &Packet, name: &str) -> Result<Packet, Failure> {
+async fn ask_servers(conf: &mut ResolvConf, query: &Packet, name: &str) -> Result<Packet, LookupError> {
     let mut tries_left = conf.attempts * conf.servers.len();
     let mut rejection = None;
 
@@ -89,10 +107,10 @@ async fn ask_servers(conf: &mut ResolvConf, query: &Packet, name: &str) -> Resul
         let failure = match timeout(conf.timeout, exchange(server, query, conf.is_tcp_only)).await {
             Ok(Ok(response)) => match response.header().rcode() {
                 Rcode::NOERROR | Rcode::NXDOMAIN => return Ok(response),
-                code => Failure::Rejected(server, code, name.to_owned()),
+                code => LookupError::Rejected(server, code, name.to_owned()),
             },
-            Ok(Err(error)) => Failure::NoAnswer(server, os_error(&error)),
-            Err(_) => Failure::NoAnswer(server, "i/o timeout".to_owned()),
+            Ok(Err(error)) => LookupError::NoAnswer(server, os_error(&error)),
+            Err(_) => LookupError::NoAnswer(server, "i/o timeout".to_owned()),
         };
 
         conf.servers.rotate_left(1);
@@ -100,7 +118,7 @@ async fn ask_servers(conf: &mut ResolvConf, query: &Packet, name: &str) -> Resul
         if tries_left == 0 {
             return Err(rejection.unwrap_or(failure));
         }
-        if matches!(failure, Failure::Rejected(..)) {
+        if matches!(failure, LookupError::Rejected(..)) {
             rejection = Some(failure);
         }
     }

@@ -62,16 +62,16 @@ fn spawn_command(
 /// Runs a script until its shell exits. `file` is the value of `SERF_FILE`. Processes that the script leaves in
 /// the background continue. At the time limit, or if the future is dropped, all its processes are killed.
 /// The error is one line for the operator: how the script ended, and the end of its output.
-pub(crate) async fn run(script: &str, file: Option<&Path>, limit: Duration) -> Result<(), String> {
+pub(crate) async fn run(script: &str, file: Option<&Path>, limit: Duration) -> Result<(), CommandError> {
     let mut command = shell(script);
     if let Some(file) = file {
         command.env("SERF_FILE", file);
     }
-    run_command(command, SHELL, limit).await.map_err(|failure| failure.text)
+    run_command(command, SHELL, limit).await
 }
 
 /// Like [`run`], for a program and its arguments. No shell interprets them.
-pub(crate) async fn run_program(args: &[String], limit: Duration) -> Result<(), Failure> {
+pub(crate) async fn run_program(args: &[String], limit: Duration) -> Result<(), CommandError> {
     let name = args.first().map_or("", String::as_str);
     let mut command = direct(name);
     command.args(args.iter().skip(1));
@@ -80,7 +80,7 @@ pub(crate) async fn run_program(args: &[String], limit: Duration) -> Result<(), 
 
 /// Runs a script, and returns its standard output of at most `size_max` bytes. At a limit, or if the future is dropped,
 /// all its processes are killed. The error is one line for the operator, with the end of the standard error.
-pub(crate) async fn output(script: &str, limit: Duration, size_max: usize) -> Result<Vec<u8>, String> {
+pub(crate) async fn output(script: &str, limit: Duration, size_max: usize) -> Result<Vec<u8>, CommandError> {
     let setup = |command: &mut Command| {
         ProcessTree::prepare(command.stdin(Stdio::null()).stdout(Stdio::piped()));
     };
@@ -95,7 +95,7 @@ pub(crate) async fn output(script: &str, limit: Duration, size_max: usize) -> Re
         spawned => (SHELL.to_owned(), spawned),
     };
     let (mut leader, mut errors, _reservation) =
-        spawned.map_err(|error| format!("cannot start {name}: {}", os_error(&error)))?;
+        spawned.map_err(|source| CommandError::Start { name, source })?;
     let stdout = leader.stdout.take();
     let mut group = KillOnDrop { tree: ProcessTree::of(&leader), leader };
 
@@ -103,51 +103,67 @@ pub(crate) async fn output(script: &str, limit: Duration, size_max: usize) -> Re
     let finish = async {
         let mut bytes = Vec::new();
         if let Some(stdout) = stdout {
-            stdout
-                .take(size_max as u64 + 1)
-                .read_to_end(&mut bytes)
-                .await
-                .map_err(|error| os_error(&error))?;
+            stdout.take(size_max as u64 + 1).read_to_end(&mut bytes).await?;
         }
         if bytes.len() > size_max {
-            return Err(format!("killed after more than {size_max} bytes of output"));
+            return Err(CommandError::TooMuchOutput(size_max));
         }
-        let status = group.leader.wait().await.map_err(|error| os_error(&error))?;
-        if status.success() { Ok(bytes) } else { Err(exit_description(status)) }
+        let status = group.leader.wait().await?;
+        if status.success() { Ok(bytes) } else { Err(CommandError::Exit(status)) }
     };
     let result = tokio::select! {
         result = finish => result,
-        () = sleep(limit) => Err(format!("timed out after {limit:?}")),
+        () = sleep(limit) => Err(CommandError::Timeout(limit)),
         never = errors.read(REPORTED_MAX).then(|()| pending()) => never,
     };
     drop(group);
 
     match result {
         Ok(bytes) => Ok(bytes),
-        Err(description) => Err(with_end_of_output(description, errors).await),
+        Err(cause) => Err(with_end_of_output(cause, errors).await),
     }
 }
 
-/// How a command has failed.
-pub(crate) struct Failure {
-    /// The exit status, if it has one.
-    pub(crate) code: Option<i32>,
-    /// One line for the operator.
-    pub(crate) text: String,
+/// How a command has failed. The text is one line for the operator.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CommandError {
+    #[error("cannot start {name}: {}", os_error(.source))]
+    Start { name: String, source: io::Error },
+    #[error("{}", os_error(.0))]
+    Io(#[from] io::Error),
+    #[error("timed out after {0:?}")]
+    Timeout(Duration),
+    #[error("killed after more than {0} bytes of output")]
+    TooMuchOutput(usize),
+    #[error("{}", exit_description(*.0))]
+    Exit(ExitStatus),
+    /// One of the others, with the end of what the command has printed.
+    #[error("{cause}: {output}")]
+    WithOutput { cause: Box<Self>, output: String },
 }
 
-async fn run_command(command: Command, name: &str, limit: Duration) -> Result<(), Failure> {
-    let without_code = |text| Failure { code: None, text };
+impl CommandError {
+    /// The exit code, if the command has one.
+    pub(crate) fn code(&self) -> Option<i32> {
+        match self {
+            Self::Exit(status) => status.code(),
+            Self::WithOutput { cause, .. } => cause.code(),
+            _ => None,
+        }
+    }
+}
+
+async fn run_command(command: Command, name: &str, limit: Duration) -> Result<(), CommandError> {
     let setup = |command: &mut Command| {
         ProcessTree::prepare(command.stdin(Stdio::null()));
     };
     let (leader, mut output, _reservation) = spawn_command(command, setup)
-        .map_err(|error| without_code(format!("cannot start {name}: {}", os_error(&error))))?;
+        .map_err(|source| CommandError::Start { name: name.to_owned(), source })?;
     let mut group = KillOnDrop { tree: ProcessTree::of(&leader), leader };
 
     let status = tokio::select! {
-        status = group.leader.wait() => status.map_err(|error| without_code(os_error(&error)))?,
-        () = sleep(limit) => return Err(without_code(format!("timed out after {limit:?}"))),
+        status = group.leader.wait() => status?,
+        () = sleep(limit) => return Err(CommandError::Timeout(limit)),
         never = output.read(REPORTED_MAX).then(|()| pending()) => never,
     };
     if status.success() {
@@ -156,18 +172,21 @@ async fn run_command(command: Command, name: &str, limit: Duration) -> Result<()
         return Ok(());
     }
 
-    let text = with_end_of_output(exit_description(status), output).await;
-    Err(Failure { code: status.code(), text })
+    Err(with_end_of_output(CommandError::Exit(status), output).await)
 }
 
 /// Appends the end of a script's output to the description of its failure, on one line.
-async fn with_end_of_output(description: String, mut output: Output) -> String {
+async fn with_end_of_output(cause: CommandError, mut output: Output) -> CommandError {
     // A background process may keep the output open.
     let _ = timeout(Duration::from_millis(100), output.read(REPORTED_MAX)).await;
     let text = String::from_utf8_lossy(output.tail.make_contiguous());
     let words: Vec<&str> = text.split_whitespace().collect();
 
-    if words.is_empty() { description } else { format!("{description}: {}", printable(&words.join(" "))) }
+    if words.is_empty() {
+        cause
+    } else {
+        CommandError::WithOutput { cause: Box::new(cause), output: printable(&words.join(" ")) }
+    }
 }
 
 /// The processes of a script. Dropping this kills them, unless the leader's exit status has been read.

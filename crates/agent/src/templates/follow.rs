@@ -31,7 +31,7 @@ pub async fn update(group: &[Template], cluster: &impl Cluster) -> Vec<Outcome> 
         if !then.is_empty() && template.with_target(|to| Ok(is_pending(to))).await == Ok(true) {
             let finished = match command_result.get_or_init(|| shell::run(then, file, limit)).await {
                 Ok(()) => template.with_target(clear_pending).await,
-                Err(error) => Err(TemplateError::Then(error.clone())),
+                Err(error) => Err(TemplateError::Then(error.to_string())),
             };
             *outcome = outcome.clone().and(finished).map(|()| true);
         }

@@ -317,7 +317,9 @@ impl Template {
         let written = self.with_target(move |to| Candidate::write(to, text.into_bytes(), has_check)).await?;
         let Some(candidate) = written else { return Ok(false) };
         if has_check {
-            shell::run(check, candidate.path(), timeout.to_std()).await.map_err(TemplateError::Check)?;
+            shell::run(check, candidate.path(), timeout.to_std())
+                .await
+                .map_err(|error| TemplateError::Check(error.to_string()))?;
         }
         let has_command = !then.is_empty();
         self.with_target(move |_| candidate.commit(has_command)).await.map(|()| true)

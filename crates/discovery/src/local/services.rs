@@ -19,22 +19,21 @@ use std::fmt::Display;
 use std::mem;
 
 use serfdom_proto::swim::Instant;
-use serfdom_proto::text::{go_duration, logged_name};
+use serfdom_proto::text::logged_name;
 use serfdom_proto::trees::CollectTree;
 
 use self::check_table::CheckTable;
 use self::entry::{Detached, Entry};
 use self::running_check::{RunningCheck, any_fails};
 use self::table::Table;
-use super::actions::{Change, CheckKey, Effects, Event};
-use super::error::{InvalidChange, RegistryError};
+use super::actions::{Change, Effects, Event};
+use super::error::RegistryError;
 use super::stored::{Stored, StoredService};
-use crate::check::service::{Origin, ServiceCheck, public_line, public_reason};
-use crate::check::state::log_result;
-use crate::check::{Check, Outcome};
+use crate::check::Outcome;
+use crate::check::service::{Origin, ServiceCheck, public_reason};
 use crate::definition::admission::{AdmissionError, check_names};
 use crate::definition::{Definition, Formats, NODE_ID, Source, owner_name};
-use crate::service::{CheckResult, CheckStatus, Service, shell_word};
+use crate::service::{CheckResult, Service, shell_word};
 
 /// The services, and the rules for their changes. It logs each change.
 pub struct Services {

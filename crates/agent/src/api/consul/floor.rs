@@ -2,7 +2,8 @@
 //! and after the agent has forgotten a result.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
@@ -46,7 +47,7 @@ impl Floor {
         match read(&path) {
             Ok(stored) => floor.raise(stored),
             Err(cause) if path.exists() => {
-                log::warn!(target: "agent.http", "cannot use {}, so Consul's indexes start again: {}", path.display(), printable(&cause));
+                log::warn!(target: "agent.http", "cannot use {}, so Consul's indexes start again: {}", path.display(), printable(&cause.to_string()));
             }
             Err(_) => {}
         }
@@ -84,13 +85,21 @@ impl Floor {
     }
 }
 
-fn read(path: &Path) -> Result<u64, String> {
-    let text = files::read_text(path).map_err(|error| error.to_string())?.text;
-    match serde_json::from_str(&text).map_err(|error| describe(&text, &error))? {
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error(transparent)]
+    File(#[from] files::FileError),
+    #[error("{0}")]
+    Damaged(String),
+    #[error("it has format {0}, and this program reads format {FORMAT}")]
+    Format(u32),
+}
+
+fn read(path: &Path) -> Result<u64, ReadError> {
+    let text = files::read_text(path)?.text;
+    match serde_json::from_str(&text).map_err(|error| ReadError::Damaged(describe(&text, &error)))? {
         Stored { format: FORMAT, floor } => Ok(floor),
-        Stored { format, .. } => {
-            Err(format!("it has format {format}, and this program reads format {FORMAT}"))
-        }
+        Stored { format, .. } => Err(ReadError::Format(format)),
     }
 }
 

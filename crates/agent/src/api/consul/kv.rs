@@ -17,15 +17,14 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::answer::{Answer, Indexed};
 use super::blocking::Source;
-use super::error::{ApiError, ApiResult, bad_request, failed, forbidden, value_error};
+use super::error::{ApiError, ApiResult, bad_request, failed, value_error};
 use super::refusals::check_unconditional;
 use super::request::{Context, parse_flag};
 use super::revision::{Basis, Hashes};
-use crate::api::operations::values::WriteValue;
+use crate::api::operations::values::{Keys, OpenValues, ReadableKeys, WriteValue};
 use crate::core::Core;
 use crate::core::values::error::ValueError;
 use crate::core::values::versions::{ChangedKeys, Version};
-use crate::model::tokens::{Need, Right};
 use crate::support::text::quote;
 
 pub(super) fn routes() -> Router {
@@ -42,8 +41,7 @@ pub(super) struct Values;
 /// What a client reads.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Query {
-    /// A key or a prefix.
-    key: String,
+    keys: ReadableKeys,
     form: Form,
     is_pretty: bool,
 }
@@ -94,13 +92,13 @@ async fn read(cx: Context, key: Option<Path<String>>) -> ApiResult {
         if cx.has("raw") { Form::Raw } else { Form::Pair }
     };
 
-    let need = match form {
-        Form::Pair | Form::Raw => Need::Name(Right::ReadValue, &key),
-        Form::Pairs | Form::Keys { .. } => Need::Prefix(Right::ReadValue, &key),
+    let keys = match form {
+        Form::Pair | Form::Raw => Keys::One(key),
+        Form::Pairs | Form::Keys { .. } => Keys::Prefix(key),
     };
-    cx.access().require(need).map_err(forbidden)?;
+    let keys = cx.access().run::<OpenValues>(keys).await.map_err(failed)?;
 
-    let query = Query { key, form, is_pretty: cx.is_pretty() };
+    let query = Query { keys, form, is_pretty: cx.is_pretty() };
     cx.results().values.read(&cx, query).await
 }
 
@@ -143,13 +141,9 @@ pub(super) async fn names_stored_key(cx: &Context, path: &str) -> bool {
     let key = percent_decode_str(encoded).decode_utf8_lossy();
     let values = cx.core().settled_values().await;
 
-    if cx.has("recurse") || cx.has("keys") {
-        cx.access().allows(Need::Prefix(Right::ReadValue, &key))
-            && values.list(&key).is_ok_and(|list| !list.is_empty())
-    } else {
-        cx.access().allows(Need::Name(Right::ReadValue, &key))
-            && values.get(&key).is_ok_and(|value| value.is_some())
-    }
+    let keys =
+        if cx.has("recurse") || cx.has("keys") { Keys::Prefix(key.into()) } else { Keys::One(key.into()) };
+    keys.if_readable(cx.access()).is_some_and(|keys| keys.read(&values).is_ok_and(|list| !list.is_empty()))
 }
 
 /// The key or prefix of a request. It may be empty.
@@ -183,8 +177,8 @@ impl Source for Values {
 
     fn concerns(changes: &ChangedKeys, query: &Query) -> bool {
         match query.form {
-            Form::Pair | Form::Raw => changes.has(&query.key),
-            Form::Pairs | Form::Keys { .. } => changes.has_prefix(&query.key),
+            Form::Pair | Form::Raw => changes.has(query.keys.as_str()),
+            Form::Pairs | Form::Keys { .. } => changes.has_prefix(query.keys.as_str()),
         }
     }
 
@@ -195,16 +189,15 @@ impl Source for Values {
 
 impl Query {
     fn answer(&self, serf: &Serf, basis: Basis) -> Result<Indexed, StateError> {
-        let values = match self.form {
-            Form::Pair | Form::Raw => Vec::from_iter(serf.values().get(&self.key)?),
-            Form::Pairs | Form::Keys { .. } => serf.values().list(&self.key)?,
-        };
+        let values = self.keys.read(&serf.values())?;
 
         // The list of all keys exists even if it is empty.
         if let Form::Keys { separator } = &self.form
-            && (self.key.is_empty() || !values.is_empty())
+            && (self.keys.as_str().is_empty() || !values.is_empty())
         {
-            return Ok(Answer::json(&cut_keys(&values, &self.key, separator), self.is_pretty).after(basis));
+            return Ok(
+                Answer::json(&cut_keys(&values, self.keys.as_str(), separator), self.is_pretty).after(basis)
+            );
         }
         let Some(newest) = (0..values.len()).max_by_key(|&at| values[at].stamp) else {
             return Ok(Answer::not_found().after(basis));

@@ -7,25 +7,24 @@ use axum::routing::{MethodRouter, put};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Deserializer, Value};
-use serfdom::Tags;
 use serfdom_client::remote::services::Deregister;
 use serfdom_client::remote::wire::Drain;
 use serfdom_discovery::check::Outcome;
-use serfdom_discovery::health::DRAINED_TAG;
 use serfdom_discovery::local::error::{InvalidChange, RegistryError};
+use serfdom_discovery::local::state::TagChange;
 use serfdom_discovery::service::CheckStatus;
 
-use super::error::{ApiError, ApiResult, bad_request, failed, forbidden, server_error};
+use super::error::{ApiError, ApiResult, bad_request, failed};
 use super::objects::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 use super::refusals::not_implemented;
 use super::request::Context;
+use crate::api::operations::agent::{ChangeTags, Reload};
 use crate::api::operations::error::Failure;
 use crate::api::operations::local::{
     AddCheck, DrainWithReason, RegisterConsulService, RemoveCheck, ReportCheck,
 };
 use crate::config::consul::json::{self, Rejection};
 use crate::core::reload::ReloadFailure;
-use crate::model::tokens::Need;
 use crate::support::text::printable;
 
 pub(super) fn routes() -> Router {
@@ -134,15 +133,14 @@ async fn set_node_maintenance(cx: Context) -> ApiResult<()> {
         return end_node_maintenance(&cx).await;
     }
 
-    let changed = cx.core().local().drain_node(cx.value("reason").unwrap_or_default()).await;
-    changed.map(drop).map_err(server_error)
+    let changed =
+        cx.access().run::<ChangeTags>(TagChange::drain(cx.value("reason").unwrap_or_default())).await;
+    changed.map(drop).map_err(failed)
 }
 
 async fn end_node_maintenance(cx: &Context) -> ApiResult<()> {
-    cx.access().require(Need::RpcAuth).map_err(forbidden)?;
-
-    let changed = cx.core().local().change_tags(&[DRAINED_TAG.to_owned()], Tags::new()).await;
-    changed.map(drop).map_err(server_error)
+    let changed = cx.access().run::<ChangeTags>(TagChange::end_of_drain()).await;
+    changed.map(drop).map_err(failed)
 }
 
 fn is_enabled(cx: &Context) -> ApiResult<bool> {
@@ -155,9 +153,9 @@ fn is_enabled(cx: &Context) -> ApiResult<bool> {
 // Reload
 
 async fn reload(cx: Context) -> ApiResult<()> {
-    cx.core().reloads().request().await.map_err(|failure| match failure {
-        ReloadFailure::Unsupported => not_implemented(failure.to_string()),
-        ReloadFailure::Invalid | ReloadFailure::ShuttingDown => server_error(failure),
+    cx.access().run::<Reload>(()).await.map_err(|failure| match failure {
+        Failure::Reload(ReloadFailure::Unsupported) => not_implemented(failure.to_string()),
+        other => failed(other),
     })
 }
 

@@ -1,4 +1,4 @@
-//! What each route needs from a token.
+//! The least that each route needs from a token, so that a hopeless request is refused before its body is read.
 
 use axum::http::Method;
 

@@ -3,15 +3,19 @@
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
 use futures_util::TryFutureExt;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
-use hyper::{Request, body::Incoming, server::conn::http1, service::service_fn};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use rustls::ServerConfig;
@@ -26,10 +30,9 @@ use super::error::{ApiResult, unavailable};
 use super::socket::Socket;
 use super::stream::Stream;
 use super::tls::{HandshakeError, Tls};
-use crate::api::ClientErrorLogs;
 use crate::api::access::Access;
 use crate::api::connection_limit::{ActiveRequest, ConnectionLimit, Limits, Slot};
-use crate::api::server::{Accepted, Protocol};
+use crate::api::server::{Accepted, ClientErrorLogs, Protocol};
 use crate::core::Core;
 use crate::support::logging::log_limiter::LogLimiter;
 

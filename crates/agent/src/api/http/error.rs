@@ -14,6 +14,7 @@ use serfdom_discovery::local::error::RegistryError;
 
 use super::rejection::reworded;
 use crate::api::operations;
+use crate::core::local::error::TagsError;
 use crate::core::values::error::ValueError;
 
 /// Maximum length of an error message, in bytes. Messages repeat parts of the request; longer ones are cut.
@@ -34,12 +35,15 @@ pub(in crate::api) fn forbidden(refusal: impl ToString) -> ApiError {
 
 /// An operation has failed.
 pub(super) fn failed(failure: operations::error::Failure) -> ApiError {
-    use operations::error::Failure::{Refused, Registry, Values};
+    use operations::error::Failure::{InternalQuery, Node, Refused, Registry, Tags, Values};
 
     match failure {
         Refused(refusal) => forbidden(refusal),
         Registry(error) => registry_error(error),
         Values(error) => value_error(error),
+        Node(error) => node_error(error),
+        Tags(error) => tags_error(error),
+        InternalQuery(error) => bad_request(error),
         other => unavailable(other),
     }
 }
@@ -130,4 +134,15 @@ pub(super) async fn error_document(response: Response, query: &str) -> Response 
     }
 
     (parts, Json(ErrorDocument { error })).into_response()
+}
+
+fn tags_error(error: TagsError) -> ApiError {
+    match error {
+        TagsError::TooLong
+        | TagsError::NoRoomForChecks
+        | TagsError::NoRoomForServices
+        | TagsError::FromSetting(_) => bad_request(error),
+        TagsError::NotSaved(_) => (StatusCode::INSUFFICIENT_STORAGE, error.to_string()),
+        TagsError::ShuttingDown | TagsError::NotAnnounced(_) => unavailable(error),
+    }
 }

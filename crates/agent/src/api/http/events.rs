@@ -4,9 +4,10 @@ use std::convert::Infallible;
 use std::future::ready;
 use std::time::Duration;
 
+use axum::Json;
+use axum::http::StatusCode;
 use axum::response::sse::{self, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
-use axum::{Json, http::StatusCode};
 use axum_extra::extract::Query;
 use base64ct::{Base64, Encoding};
 use futures_util::{Stream, StreamExt, stream};
@@ -15,12 +16,12 @@ use serde_json::json;
 use serfdom::{Event, Name};
 
 use super::connection::Context;
-use super::error::{ApiError, ApiResult, bad_request, forbidden, node_error, try_later};
+use super::error::{ApiError, ApiResult, bad_request, failed, try_later};
 use super::parameters::NoParameters;
 use super::socket::Socket;
 use crate::api::connection_limit::{ActiveRequest, Resource};
+use crate::api::operations::events::{FireEvent, NewEvent, SubscribeToEvents};
 use crate::model::events::{EventDocument, EventFilter, KINDS, VALUES_KIND};
-use crate::model::tokens::{Need, Right};
 use crate::support::text::quote;
 
 /// The pause after which a browser reconnects to a stream.
@@ -46,7 +47,7 @@ pub(super) async fn stream_events(cx: Context, Query(subscription): Query<Subscr
     let active = cx.slot.hold(Resource::EventStream).map_err(try_later)?;
 
     // Subscribe before the response is sent: the client then misses no event that follows the response.
-    let events = cx.core().subscribe();
+    let events = cx.access().run::<SubscribeToEvents>(()).await.map_err(failed)?;
     let socket = cx.socket.clone();
     let on_lost = move |lost| {
         cx.core().telemetry().count(|agent| agent.dropped_http_events += lost);
@@ -146,12 +147,10 @@ fn coalesce_default() -> bool {
     responses((status = 204, description = "The agent sends the event to the members.")))]
 pub(super) async fn fire_event(cx: Context, _: Query<NoParameters>, event: Json<UserEvent>) -> ApiResult {
     let Json(UserEvent { name, payload, payload_base64, coalesce }) = event;
-    cx.access().require_write("event", Need::Name(Right::Event, &name)).map_err(forbidden)?;
-
     let payload = decode_payload(payload, payload_base64)?;
     let name = non_empty(&name)?;
 
-    cx.core().user_event(name, payload, coalesce).await.map_err(node_error)?;
+    cx.access().run::<FireEvent>(NewEvent { name, payload, coalesce }).await.map_err(failed)?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 

@@ -21,16 +21,17 @@ use serfdom_client::remote::services::{Applied, Deregister, DrainService, Regist
 use serfdom_client::remote::wire;
 use serfdom_discovery::health::{DRAINED, DRAINED_TAG};
 use serfdom_discovery::local::replies::Changed;
+use serfdom_discovery::local::state::TagChange;
 use serfdom_discovery::tags;
 use utoipa::{IntoParams, ToSchema};
 
 use super::connection::Context;
-use super::error::{ApiError, ApiResult, bad_request, failed, forbidden, unavailable};
+use super::error::{ApiResult, bad_request, failed};
 use super::parameters::NoParameters;
+use crate::api::operations::agent::ChangeTags;
 use crate::config::ServiceSettings;
 use crate::config::service_file::{self, Definition};
 use crate::core::Core;
-use crate::core::local::error::TagsError;
 use crate::support::text::logged_name;
 
 pub(super) fn routes() -> Router {
@@ -273,12 +274,10 @@ fn announced_tags(core: &Core) -> Tags {
 
 /// Returns the warning of the change.
 async fn apply_tags(cx: &Context, delete: Vec<String>, set: Tags) -> ApiResult<Option<String>> {
-    cx.access().require_tags(&set).map_err(forbidden)?;
-
-    match cx.core().local().change_tags(&delete, set).await {
+    match cx.access().run::<ChangeTags>(TagChange { delete, set, drain_reason: None }).await {
         Ok(Changed::OtherTags) => Ok(None),
         Ok(Changed::Drain { warning }) => Ok(warning),
-        Err(error) => Err(tags_error(error)),
+        Err(error) => Err(failed(error)),
     }
 }
 
@@ -302,16 +301,5 @@ pub(super) fn require_empty(body: &[u8], remedy: &str) -> ApiResult<()> {
     match body.trim_ascii() {
         b"" | b"{}" => Ok(()),
         _ => Err(bad_request(format!("this request takes no body; {remedy}"))),
-    }
-}
-
-fn tags_error(error: TagsError) -> ApiError {
-    match error {
-        TagsError::TooLong
-        | TagsError::NoRoomForChecks
-        | TagsError::NoRoomForServices
-        | TagsError::FromSetting(_) => bad_request(error),
-        TagsError::NotSaved(_) => (StatusCode::INSUFFICIENT_STORAGE, error.to_string()),
-        TagsError::ShuttingDown | TagsError::NotAnnounced(_) => unavailable(error),
     }
 }

@@ -10,17 +10,17 @@ use axum_extra::extract::Query;
 use futures_util::{Stream, StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use serfdom::{QueryOutcome, QueryReply, QueryResponses, proto::serf::Pattern};
+use serfdom::proto::serf::Pattern;
+use serfdom::{QueryOutcome, QueryReply, QueryResponses};
 use utoipa::ToSchema;
 
 use super::connection::Context;
-use super::error::{ApiResult, bad_request, forbidden, node_error, try_later, unavailable};
+use super::error::{ApiResult, bad_request, failed, try_later, unavailable};
 use super::events::{decode_payload, event_stream, non_empty, probed, server_sent};
 use super::parameters::NoParameters;
 use crate::api::connection_limit::{ActiveRequest, Admission, Resource};
-use crate::core::queries::ClientQuery;
+use crate::api::operations::events::SendQuery;
 use crate::model::events::Payload;
-use crate::model::tokens::{Need, Right};
 
 /// Maximum `timeout` of a query, in seconds. HTTP clients and proxies rarely wait longer for a response.
 const QUERY_SECONDS_MAX: f64 = 300.0;
@@ -111,11 +111,9 @@ pub(super) struct RunningQuery {
 impl RunningQuery {
     pub(super) async fn send(cx: &Context, request: QueryRequest) -> ApiResult<Self> {
         let name = request.name.clone();
-        cx.access().require_write("query", Need::Name(Right::Query, &name)).map_err(forbidden)?;
-
-        let query = ClientQuery::new(request.into_query()?).map_err(bad_request)?;
+        let query = request.into_query()?;
         let active = cx.slot.hold(Resource::Query).map_err(try_later)?;
-        let replies = cx.core().query(query).await.map_err(node_error)?;
+        let replies = cx.access().run::<SendQuery>(query).await.map_err(failed)?;
         Ok(Self { name, replies, active })
     }
 

@@ -1,4 +1,4 @@
-//! What each route needs from a token.
+//! The least that each route needs from a token, so that a hopeless request is refused before its body is read.
 
 use axum::extract::{MatchedPath, Request};
 use axum::http::Method;
@@ -9,7 +9,7 @@ use super::error::{ApiResult, forbidden};
 use crate::model::tokens::Need::{self, AnyPattern, AnyToken, RpcAuth};
 use crate::model::tokens::Right::{Event, Query, ReadValue, Service, Value};
 
-/// The methods of a route, its path, and its need. With [`AnyPattern`], the handler also checks the name in the request.
+/// The methods of a route, its path, and its need. With [`AnyPattern`], the operation also checks the name in the request.
 pub(in crate::api) type Rule = (&'static str, &'static str, Need<'static>);
 
 /// In place of the methods of a [`Rule`].
@@ -46,9 +46,7 @@ const RULES: &[Rule] = &[
     ("GET", "/v1/kv-history", AnyPattern(ReadValue)),
     ("GET", "/v1/kv/{*key}", AnyPattern(ReadValue)),
     ("PUT DELETE", "/v1/kv/{*key}", AnyPattern(Value)),
-    // The stream has the payloads of all events and queries.
     ("GET", "/v1/events", RpcAuth),
-    // A template can have any value, and secrets in its text.
     ("GET", "/v1/render/{name}", RpcAuth),
     ("PUT DELETE", "/v1/local/drain", RpcAuth),
     ("PATCH", "/v1/local/tags", RpcAuth),

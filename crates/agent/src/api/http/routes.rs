@@ -4,16 +4,16 @@ use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use axum::body::HttpBody;
+use axum::Router;
+use axum::body::{Body, HttpBody};
 use axum::extract::{MatchedPath, Request};
-use axum::http::Version;
 use axum::http::header::{
     CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, X_CONTENT_TYPE_OPTIONS,
 };
+use axum::http::{StatusCode, Version};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Router, body::Body, http::StatusCode};
 use futures_util::StreamExt;
 use serfdom_client::WRONG_TOKENS_MAX;
 use tokio::time::{sleep, timeout};
@@ -25,8 +25,8 @@ use super::{
     deprecated, events, history, local, maintenance, members, page, queries, rights, service_discovery,
     services, status, value_changes, values,
 };
-use crate::api::WRONG_TOKEN_DELAY;
 use crate::api::connection_limit::ActiveRequest;
+use crate::api::server::WRONG_TOKEN_DELAY;
 use crate::support::text::{printable, quote};
 use crate::telemetry::OTHER;
 

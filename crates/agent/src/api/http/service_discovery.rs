@@ -4,15 +4,18 @@ pub(super) mod prometheus;
 mod targets;
 pub(super) mod traefik;
 
-use axum::{extract::Path, http::StatusCode};
+use axum::extract::Path;
+use axum::http::StatusCode;
 use axum_extra::extract::Query;
 use serde::{Deserialize, Deserializer};
 use serfdom_client::remote::services::Selection;
 
 use super::connection::Context;
-use super::error::{ApiResult, bad_request, try_later, unavailable};
+use super::error::{ApiResult, bad_request, failed, try_later, unavailable};
 use super::parameters::NoParameters;
 use super::services;
+use crate::api::operations::agent::RenderTemplate;
+use crate::api::operations::error::Failure;
 use crate::core::rendering::RenderError;
 use crate::templates::TemplateError;
 
@@ -45,7 +48,12 @@ pub(super) async fn render(
     Path(name): Path<String>,
     _: Query<NoParameters>,
 ) -> ApiResult<String> {
-    cx.core().render(&name).await.map_err(|error| match error {
+    let error = match cx.access().run::<RenderTemplate>(name.clone()).await {
+        Err(Failure::Render(error)) => error,
+        other => return other.map_err(failed),
+    };
+
+    Err(match error {
         RenderError::UnknownName(_) => (StatusCode::NOT_FOUND, error.to_string()),
         RenderError::Incomplete(_) => try_later(error),
         RenderError::Template(TemplateError::Needs(..)) | RenderError::Interrupted(_) => unavailable(error),

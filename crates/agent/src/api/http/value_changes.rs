@@ -11,12 +11,12 @@ use tokio::task::coop::consume_budget;
 use utoipa::{IntoParams, ToSchema};
 
 use super::connection::Context;
-use super::error::{ApiResult, bad_request, forbidden, try_later, unavailable};
+use super::error::{ApiResult, bad_request, failed, try_later, unavailable};
 use super::events::{event_stream, probed, server_sent};
 use super::parameters::not_empty;
 use crate::api::connection_limit::Resource;
+use crate::api::operations::values::{Keys, OpenValues, ReadableKeys};
 use crate::core::values::history::with_origin;
-use crate::model::tokens::{Need, Right};
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -50,33 +50,33 @@ struct ValueEvent {
     description = "An endless stream of changes.", body = ValueEvent, content_type = "text/event-stream")))]
 pub(super) async fn stream_value_changes(cx: Context, Query(filter): Query<KeyFilter>) -> ApiResult {
     let KeyFilter { prefix, key } = filter;
-    let need = match &key {
+    let keys = match key {
         Some(_) if !prefix.is_empty() => return Err(bad_request("give 'key' or 'prefix', not both")),
         Some(key) => {
-            check_key(key).map_err(bad_request)?;
-            Need::Name(Right::ReadValue, key)
+            check_key(&key).map_err(bad_request)?;
+            Keys::One(key)
         }
-        None => Need::Prefix(Right::ReadValue, &prefix),
+        None => Keys::Prefix(prefix),
     };
-    cx.access().require(need).map_err(forbidden)?;
+    let keys = cx.access().run::<OpenValues>(keys).await.map_err(failed)?;
 
     // An agent that has only not caught up responds with 200: an `EventSource` gives up at another status.
     let values = cx.core().settled_values().await;
-    if let Err(error @ StateError::Unmarked) = values.get(&prefix) {
+    if let Err(error @ StateError::Unmarked) = values.get(keys.as_str()) {
         return Err(unavailable(error));
     }
 
     let active = cx.slot.hold(Resource::EventStream).map_err(try_later)?;
-    let watch = values.watch(key.clone().unwrap_or(prefix));
-    let follower = Follower { watch, key, unsent: Vec::new().into_iter(), phase: Phase::Opened };
+    let watch = values.watch(keys.as_str());
+    let follower = Follower { watch, keys, unsent: Vec::new().into_iter(), phase: Phase::Opened };
     Ok(event_stream(probed(follower.events(), cx.socket.clone()), active))
 }
 
 /// The position of one stream.
 struct Follower {
     watch: ValueWatch,
-    /// The only key to send. Its watch also returns the longer keys, which the client may have no right to read.
-    key: Option<String>,
+    /// The watch of one key also returns the longer keys, which the client may have no right to read.
+    keys: ReadableKeys,
     unsent: std::vec::IntoIter<ValueChange>,
     phase: Phase,
 }
@@ -100,7 +100,7 @@ impl Follower {
         consume_budget().await;
 
         loop {
-            let is_wanted = |change: &ValueChange| self.key.as_ref().is_none_or(|key| *key == change.key);
+            let is_wanted = |change: &ValueChange| self.keys.contains(&change.key);
             if let Some(change) = self.unsent.find(is_wanted) {
                 return Some(ValueEvent::of(change));
             }

@@ -6,9 +6,16 @@ use tokio::task::JoinError;
 use crate::core::catalog::Incomplete;
 use crate::core::health::NoHealth;
 use crate::core::jobs::NoChoice;
+use crate::core::keys::KeyError;
 use crate::core::keys::rotation::RotationError;
+use crate::core::leave::LeaveFailure;
+use crate::core::local::error::TagsError;
+use crate::core::queries::InternalQuery;
+use crate::core::reload::ReloadFailure;
+use crate::core::rendering::RenderError;
 use crate::core::subscription::SubscriptionError;
 use crate::core::values::error::ValueError;
+use crate::core::{NoLog, join};
 use crate::model::selection::UnknownService;
 use crate::model::tokens::Refusal;
 
@@ -39,6 +46,29 @@ pub(in crate::api) enum Failure {
     Node(#[from] serfdom::Error),
     #[error(transparent)]
     Values(#[from] ValueError),
+    #[error(transparent)]
+    Join(#[from] join::JoinError),
+    #[error(transparent)]
+    Leave(#[from] LeaveFailure),
+    #[error(transparent)]
+    Tags(#[from] TagsError),
+    #[error(transparent)]
+    Keys(#[from] KeyError),
+    #[error(transparent)]
+    NoLog(#[from] NoLog),
+    #[error(transparent)]
+    Reload(#[from] ReloadFailure),
+    #[error(transparent)]
+    Render(#[from] RenderError),
+    #[error(transparent)]
+    InternalQuery(#[from] InternalQuery),
+    #[error("Unknown log level: {0}")]
+    UnknownLogLevel(String),
+    #[error("No pending queries matching ID")]
+    UnknownQuery,
+    /// HashiCorp's agent uses this text for every query, and clients may compare it.
+    #[error("failed to respond to key query: {0}")]
+    NotResponded(serfdom::Error),
     #[error("{cause}. {count} of {total} keys were restored, and it is safe to repeat the command")]
     PartlyReverted { cause: ValueError, count: usize, total: usize },
     #[error(

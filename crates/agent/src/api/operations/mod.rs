@@ -2,8 +2,10 @@
 //! only through [`Access::run`](super::access::Access::run).
 
 mod admin;
+pub(super) mod agent;
 pub(super) mod entrance;
 pub(super) mod error;
+pub(super) mod events;
 mod health;
 pub(super) mod local;
 mod maintenance;

@@ -1,7 +1,7 @@
 //! Reads and changes shared values.
 
 use futures_util::future::join_all;
-use serfdom::{SharedValue, StateError, ValueWatch};
+use serfdom::{SharedValue, SharedValues, StateError, ValueWatch};
 use serfdom_client::operations;
 use serfdom_client::remote::values::{
     Change, CheckCopies, DeleteValues, FlushValues, GetValue, GetVersion, ListVersions, Rejected,
@@ -34,6 +34,64 @@ operations! {
     /// Waits for this many copies, and may return a warning.
     pub(in crate::api) WriteValue((Change, usize)) -> Option<&'static str>;
     pub(in crate::api) Decide(Decision) -> ();
+    /// For a stream or a blocking query, which reads the same keys again after each change.
+    pub(in crate::api) OpenValues(Keys) -> ReadableKeys;
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(in crate::api) enum Keys {
+    One(String),
+    Prefix(String),
+}
+
+/// Keys that the client may read.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(in crate::api) struct ReadableKeys(Keys);
+
+impl Keys {
+    fn need(&self) -> Need<'_> {
+        match self {
+            Self::One(key) => Need::Name(Right::ReadValue, key),
+            Self::Prefix(prefix) => Need::Prefix(Right::ReadValue, prefix),
+        }
+    }
+
+    /// Like [`OpenValues`], but a refusal is not logged, because the client has not asked for these keys.
+    pub(in crate::api) fn if_readable(self, access: &Access) -> Option<ReadableKeys> {
+        access.allows(self.need()).then_some(ReadableKeys(self))
+    }
+}
+
+impl ReadableKeys {
+    /// The key or the prefix.
+    pub(in crate::api) fn as_str(&self) -> &str {
+        let (Keys::One(text) | Keys::Prefix(text)) = &self.0;
+        text
+    }
+
+    pub(in crate::api) fn contains(&self, key: &str) -> bool {
+        match &self.0 {
+            Keys::One(own) => key == own,
+            Keys::Prefix(prefix) => key.starts_with(prefix),
+        }
+    }
+
+    pub(in crate::api) fn read(&self, values: &SharedValues<'_>) -> Result<Vec<SharedValue>, StateError> {
+        match &self.0 {
+            Keys::One(key) => values.get(key).map(Vec::from_iter),
+            Keys::Prefix(prefix) => values.list(prefix),
+        }
+    }
+}
+
+impl Execute for OpenValues {
+    fn authorize(access: &Access, keys: &Self::Request) -> Outcome<()> {
+        Ok(access.require(keys.need())?)
+    }
+
+    async fn execute(_: Caller, keys: Self::Request) -> Outcome<Self::Response> {
+        Ok(ReadableKeys(keys))
+    }
 }
 
 impl Execute for ReadValue {

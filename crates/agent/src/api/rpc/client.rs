@@ -11,8 +11,8 @@ use tokio::time::timeout;
 
 use super::encoded_members::{EncodedMembers, MemberListCache};
 use super::listener::WriteHalf;
-use crate::api::ClientErrorLogs;
 use crate::api::access::Access;
+use crate::api::server::ClientErrorLogs;
 use crate::core::Core;
 
 /// How long a client may take to read a response. Then its connection is closed.

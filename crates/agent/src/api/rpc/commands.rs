@@ -1,18 +1,23 @@
-//! The commands that have one response. Each function converts a request, calls the core, and encodes the response.
+//! The commands that have one response. Each function converts a request, runs its operation, and encodes the response.
+//! Clients read the body of a response also after an error.
 
 use std::fmt::Display;
 
 use serfdom::proto::serf::Readiness;
 use serfdom::{KeyReport, Name};
 use serfdom_client::message::{
-    CallEnvelope, Coordinate, DoctorRequest, EventRequest, ForceLeaveRequest, GetCoordinateRequest,
-    GetCoordinateResponse, HistoryEnvelope, JoinRequest, JoinResponse, KeyRequest, KeyResponse,
-    MembersResponse, StatsResponse, TagsRequest,
+    CallEnvelope, Coordinate, DoctorRequest, DoctorResponse, EventRequest, ForceLeaveRequest,
+    GetCoordinateRequest, GetCoordinateResponse, HistoryEnvelope, JoinRequest, JoinResponse, KeyRequest,
+    KeyResponse, MembersResponse, StatsResponse, TagsRequest,
 };
 use serfdom_client::{Pairs, Text, reply, reply_with};
 use serfdom_discovery::local::replies::Changed;
+use serfdom_discovery::local::state::TagChange;
 
 use super::records::{conditions_response, member_record, utf8_pairs};
+use crate::api::access::Access;
+use crate::api::operations::agent::{ChangeTags, Diagnose, ForceLeave, Join, ManageKeys};
+use crate::api::operations::events::{FireEvent, NewEvent};
 use crate::core::catalog::{Incomplete, Published};
 use crate::core::info::Scripts;
 use crate::core::keys::{EncodedKey, KeyCommand, KeyOutcome};
@@ -53,35 +58,30 @@ pub(super) fn call_response(seq: u64, outcome: Result<Vec<u8>, impl Display>) ->
     }
 }
 
-pub(super) async fn join(core: &Core, seq: u64, request: JoinRequest) -> Vec<u8> {
+pub(super) async fn join(access: &Access, seq: u64, request: JoinRequest) -> Vec<u8> {
     let addresses: Vec<String> = request.existing.iter().flatten().map(Text::to_string).collect();
-    match core.join(&addresses, request.replay).await {
+    match access.run::<Join>((addresses, request.replay)).await {
         Ok(contacted) => reply_with(seq, "", &JoinResponse { num: contacted.try_into().unwrap_or(i32::MAX) }),
         Err(error) => reply_with(seq, error.to_string(), &JoinResponse::default()),
     }
 }
 
-pub(super) async fn leave(core: &Core, seq: u64) -> Vec<u8> {
-    log::info!(target: "agent.ipc", "Graceful leave triggered");
-    let left = core.hand_over_and_leave().await;
-    if let Err(error) = &left {
-        log::error!(target: "agent.ipc", "leave failed: {error}");
-    }
-    outcome(seq, left)
-}
-
-pub(super) async fn force_leave(core: &Core, seq: u64, request: ForceLeaveRequest) -> Vec<u8> {
+pub(super) async fn force_leave(access: &Access, seq: u64, request: ForceLeaveRequest) -> Vec<u8> {
     let removal = if request.prune { Removal::Prune } else { Removal::Keep };
-    outcome(seq, core.force_leave(Name::from(request.node.as_bytes()), removal).await)
+    outcome(seq, access.run::<ForceLeave>((Name::from(request.node.as_bytes()), removal)).await)
 }
 
-pub(super) async fn user_event(core: &Core, seq: u64, request: EventRequest) -> Vec<u8> {
+pub(super) async fn user_event(access: &Access, seq: u64, request: EventRequest) -> Vec<u8> {
     let name = Name::from(request.name.as_bytes());
-    outcome(seq, core.user_event(name, request.payload.unwrap_or_default(), request.coalesce).await)
+    let event = NewEvent { name, payload: request.payload.unwrap_or_default(), coalesce: request.coalesce };
+    outcome(seq, access.run::<FireEvent>(event).await)
 }
 
-pub(super) async fn doctor(core: &Core, seq: u64, request: DoctorRequest) -> Vec<u8> {
-    reply_with(seq, "", &core.diagnose(&request.address.to_string()).await)
+pub(super) async fn doctor(access: &Access, seq: u64, request: DoctorRequest) -> Vec<u8> {
+    match access.run::<Diagnose>(request.address.to_string()).await {
+        Ok(response) => reply_with(seq, "", &response),
+        Err(error) => reply_with(seq, error.to_string(), &DoctorResponse::default()),
+    }
 }
 
 /// Responds with the history of one member, or else of all members.
@@ -152,7 +152,7 @@ pub(super) fn stats(core: &Core, seq: u64, scripts: Scripts, warnings: Option<Ve
     reply_with(seq, "", &response)
 }
 
-pub(super) async fn tags(core: &Core, seq: u64, request: TagsRequest) -> ResponseWithWarnings {
+pub(super) async fn tags(access: &Access, seq: u64, request: TagsRequest) -> ResponseWithWarnings {
     let Some(set) = utf8_pairs(request.tags.as_ref()) else {
         return ResponseWithWarnings {
             response: reply(seq, "Failed to encode tags: invalid UTF-8"),
@@ -161,7 +161,7 @@ pub(super) async fn tags(core: &Core, seq: u64, request: TagsRequest) -> Respons
     };
     let delete: Vec<String> = request.delete_tags.iter().flatten().map(Text::to_string).collect();
 
-    match core.local().change_tags(&delete, set).await {
+    match access.run::<ChangeTags>(TagChange { delete, set, drain_reason: None }).await {
         Ok(Changed::OtherTags) => ResponseWithWarnings { response: reply(seq, ""), warnings: None },
         Ok(Changed::Drain { warning }) => {
             ResponseWithWarnings { response: reply(seq, ""), warnings: Some(Vec::from_iter(warning)) }
@@ -175,9 +175,9 @@ pub(super) fn encoded_key(request: &KeyRequest) -> EncodedKey {
 }
 
 /// The response has the report about the members even after an error.
-pub(super) async fn keys(core: &Core, seq: u64, command: KeyCommand) -> ResponseWithWarnings {
+pub(super) async fn keys(access: &Access, seq: u64, command: KeyCommand) -> ResponseWithWarnings {
     let is_change = command.is_change();
-    let (error, KeyOutcome { report, warnings }) = match core.manage_keys(command).await {
+    let (error, KeyOutcome { report, warnings }) = match access.run::<ManageKeys>(command).await {
         Ok(outcome) => (outcome.report.check().err().map(|error| error.to_string()), outcome),
         Err(error) => {
             (Some(error.to_string()), KeyOutcome { report: KeyReport::new(0), warnings: Vec::new() })

@@ -77,16 +77,6 @@ pub(super) async fn stream_replies(seq: u64, mut replies: QueryResponses, client
 #[derive(Debug, Default)]
 pub(super) struct ReceivedQueries(Mutex<BTreeMap<u64, QueryEvent>>);
 
-/// Why the response of a client is not sent.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum RespondError {
-    #[error("No pending queries matching ID")]
-    UnknownId,
-    /// HashiCorp's agent uses this text for every query, and clients may compare it.
-    #[error("failed to respond to key query: {0}")]
-    Node(#[from] serfdom::Error),
-}
-
 impl ReceivedQueries {
     /// Adds a query and returns its ID, from 1. Removes expired queries, and the oldest at the limit.
     pub(super) fn add(&self, query: &QueryEvent) -> u64 {
@@ -104,11 +94,10 @@ impl ReceivedQueries {
         id
     }
 
-    pub(super) async fn respond(&self, id: u64, payload: Vec<u8>) -> Result<(), RespondError> {
+    /// `None` if the query is unknown or has expired.
+    pub(super) fn get(&self, id: u64) -> Option<QueryEvent> {
         let query = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned();
-        let query = query.filter(|query| Instant::now() <= query.deadline).ok_or(RespondError::UnknownId)?;
-        query.respond(payload).await?;
-        Ok(())
+        query.filter(|query| Instant::now() <= query.deadline)
     }
 }
 
@@ -132,17 +121,16 @@ mod tests {
         let mut expired = query.clone();
         expired.deadline = Instant::now() - Duration::from_millis(1);
         let received = ReceivedQueries::default();
-        let is_unknown =
-            async |id| matches!(received.respond(id, Vec::new()).await, Err(RespondError::UnknownId));
+        let is_unknown = |id| received.get(id).is_none();
         assert_eq!((received.add(&query), received.add(&expired)), (1, 2));
-        assert!(is_unknown(2).await);
-        received.respond(1, Vec::new()).await.expect("it is sent");
+        assert!(is_unknown(2));
+        received.get(1).expect("known").respond(Vec::new()).await.expect("it is sent");
         for id in 3..RECEIVED_MAX as u64 + 2 {
             assert_eq!(received.add(&query), id);
         }
-        assert!(!is_unknown(1).await, "the expired query has made room");
+        assert!(!is_unknown(1), "the expired query has made room");
         received.add(&query);
-        assert!(is_unknown(1).await, "the oldest has made room");
+        assert!(is_unknown(1), "the oldest has made room");
     }
 
     #[test]

@@ -16,11 +16,12 @@ use super::client::{Client, Shared};
 use super::commands::{self, ResponseWithWarnings, call_response, encoded_key, outcome};
 use super::listener::{ReadHalf, RpcListener};
 use super::members_request::MembersRequest;
-use super::rights::{check_command, refusal_response};
 use super::streams::{Opened, StreamError, Streams};
-use crate::api::WRONG_TOKEN_DELAY;
 use crate::api::connection_limit::Slot;
-use crate::api::server::Accepted;
+use crate::api::operations::agent::Leave;
+use crate::api::operations::error::Failure;
+use crate::api::operations::events::RespondToQuery;
+use crate::api::server::{Accepted, WRONG_TOKEN_DELAY};
 use crate::core::info::Scripts;
 use crate::core::keys::KeyCommand;
 use crate::core::member_filter::Filter;
@@ -129,17 +130,13 @@ impl Session {
         let core = client.core();
         let warnings = self.warnings.take();
 
-        if let Err(refusal) = check_command(&client.access, &request) {
-            return client.respond(&refusal_response(seq, request.command(), &refusal)).await;
-        }
-
         let response = match request {
             Request::Stream(request) => {
-                let opened = self.streams.open_events(seq, &request.kind.to_string());
+                let opened = self.streams.open_events(seq, &request.kind.to_string()).await;
                 return self.start_stream(seq, opened).await;
             }
             Request::Monitor(request) => {
-                let opened = self.streams.open_log(seq, &request.log_level.to_string());
+                let opened = self.streams.open_log(seq, request.log_level.to_string()).await;
                 return self.start_stream(seq, opened).await;
             }
             Request::Query(request) => {
@@ -152,16 +149,17 @@ impl Session {
             }
             Request::Respond(request) => {
                 let payload = request.payload.unwrap_or_default();
-                outcome(seq, self.streams.received_queries().respond(request.id, payload).await)
+                let query = self.streams.received_queries().get(request.id);
+                outcome(seq, client.access.run::<RespondToQuery>((query, payload)).await)
             }
 
             Request::Members => return self.list_members(seq, None).await,
             Request::MembersFiltered(request) => return self.members_filtered(seq, request).await,
 
-            Request::Join(request) => commands::join(core, seq, request).await,
-            Request::ForceLeave(request) => commands::force_leave(core, seq, request).await,
-            Request::Event(request) => commands::user_event(core, seq, request).await,
-            Request::Doctor(request) => commands::doctor(core, seq, request).await,
+            Request::Join(request) => commands::join(&client.access, seq, request).await,
+            Request::ForceLeave(request) => commands::force_leave(&client.access, seq, request).await,
+            Request::Event(request) => commands::user_event(&client.access, seq, request).await,
+            Request::Doctor(request) => commands::doctor(&client.access, seq, request).await,
             Request::GetCoordinate(request) => commands::coordinate(core, seq, &request),
             Request::Stats => {
                 let scripts =
@@ -176,8 +174,8 @@ impl Session {
 
             // These two have several steps. A task completes them even if the connection is closed.
             Request::Tags(request) => {
-                let core = client.shared.core.clone();
-                let task = tokio::spawn(async move { commands::tags(&core, seq, request).await });
+                let client = client.clone();
+                let task = tokio::spawn(async move { commands::tags(&client.access, seq, request).await });
                 let result = task.await?;
                 self.keep_warnings(result)
             }
@@ -258,7 +256,7 @@ impl Session {
     }
 
     async fn manage_keys(&mut self, seq: u64, command: KeyCommand) -> Vec<u8> {
-        let result = commands::keys(self.client.core(), seq, command).await;
+        let result = commands::keys(&self.client.access, seq, command).await;
         self.keep_warnings(result)
     }
 
@@ -284,7 +282,11 @@ impl Session {
 
 /// Makes the node leave. The agent then ends, even if the client does not read the response.
 async fn leave(client: Arc<Client>, seq: u64) -> io::Result<()> {
-    let response = commands::leave(client.core(), seq).await;
+    let response = match client.access.run::<Leave>(()).await {
+        Err(refusal @ Failure::Refused(_)) => return client.respond(&reply(seq, refusal.to_string())).await,
+        left => outcome(seq, left),
+    };
+
     let written = timeout(LINGER, client.write(&response)).await;
     client.core().request_stop();
     written?

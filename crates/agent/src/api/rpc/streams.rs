@@ -23,11 +23,11 @@ use super::queries::{self, InvalidFilter, ReceivedQueries};
 use super::reader::{Reader, Subject};
 use super::records::event_record;
 use crate::api::connection_limit::{LimitReached, Resource, Slot};
+use crate::api::operations::agent::WatchLog;
 use crate::api::operations::error::Failure;
-use crate::core::NoLog;
-use crate::core::queries::{ClientQuery, InternalQuery};
+use crate::api::operations::events::{SendQuery, SubscribeToEvents};
 use crate::model::events::EventFilter;
-use crate::support::logging::{Watch, parse_level};
+use crate::support::logging::Watch;
 
 /// Maximum number of event streams per client: one for each kind of event, and a few more. At the limit a new stream
 /// is rejected, because the same client owns all others.
@@ -60,12 +60,8 @@ pub(super) enum StreamError {
     ReaderLimit,
     #[error("the list or watch has ended, or has too many pending requests")]
     ReaderUnavailable,
-    #[error("Unknown log level: {0}")]
-    UnknownLogLevel(String),
     #[error("Monitor already exists")]
     MonitorExists,
-    #[error(transparent)]
-    NoLog(#[from] NoLog),
     #[error(transparent)]
     Operation(#[from] Failure),
     #[error("too many queries: the limit is {QUERIES_MAX}")]
@@ -74,10 +70,6 @@ pub(super) enum StreamError {
     ServerQueryLimit(LimitReached),
     #[error(transparent)]
     InvalidQueryFilter(#[from] InvalidFilter),
-    #[error(transparent)]
-    InternalQuery(#[from] InternalQuery),
-    #[error(transparent)]
-    Node(#[from] serfdom::Error),
 }
 
 /// A stream that misses nothing from now on, but sends nothing before [`Streams::start`].
@@ -127,7 +119,8 @@ impl Streams {
         &self.received_queries
     }
 
-    pub(super) fn open_events(&mut self, seq: u64, filters: &str) -> Result<Opened, StreamError> {
+    pub(super) async fn open_events(&mut self, seq: u64, filters: &str) -> Result<Opened, StreamError> {
+        let events = self.client.access.run::<SubscribeToEvents>(()).await?;
         if filters.len() > FILTERS_SIZE_MAX {
             return Err(StreamError::InvalidEventFilter);
         }
@@ -146,7 +139,6 @@ impl Streams {
         self.event_streams.insert(seq, handle);
         let filters: Arc<[EventFilter]> = filters.into();
         self.client.core().query_results().add_responder(&filters);
-        let events = self.client.core().subscribe();
         let received_queries = self.received_queries.clone();
         Ok(Opened(Box::pin(async move {
             let _held = held;
@@ -155,12 +147,11 @@ impl Streams {
     }
 
     /// The stream begins with the latest lines.
-    pub(super) fn open_log(&mut self, seq: u64, level: &str) -> Result<Opened, StreamError> {
-        let level = parse_level(level).map_err(|_| StreamError::UnknownLogLevel(level.to_uppercase()))?;
+    pub(super) async fn open_log(&mut self, seq: u64, level: String) -> Result<Opened, StreamError> {
+        let lines = self.client.access.run::<WatchLog>(level).await?;
         if self.monitor.as_ref().is_some_and(|monitor| !monitor.handle.is_closed()) {
             return Err(StreamError::MonitorExists);
         }
-        let lines = self.client.core().watch_log(level)?;
 
         let (handle, stream) = Stream::new(&self.client, seq);
         self.monitor = Some(Monitor { seq, handle });
@@ -179,7 +170,7 @@ impl Streams {
 
         // Clients rely on the `done` record at the timeout, not before.
         let query = queries::from_request(request)?.until_timeout();
-        let replies = self.client.core().query(ClientQuery::new(query)?).await?;
+        let replies = self.client.access.run::<SendQuery>(query).await?;
 
         let client = self.client.clone();
         Ok(Opened(Box::pin(async move {

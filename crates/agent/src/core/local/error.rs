@@ -1,11 +1,9 @@
 //! Why a change of the local node has failed.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use serfdom_discovery::local::error as rules;
 
-use crate::model::tokens::Refusal;
 use crate::support::files::FileError;
 use crate::support::text::printable;
 
@@ -81,11 +79,5 @@ impl TagsError {
                 cause.downcast_ref().cloned().map_or(Self::ShuttingDown, Self::NotAnnounced)
             }
         }
-    }
-}
-
-impl From<Refusal> for rules::RegistryError {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refused(Arc::new(refusal))
     }
 }

@@ -84,7 +84,7 @@ impl Files {
             if is_in_data_dir(path)
                 && let Some(error) = config::tags::damage(path)
             {
-                unused.push(UnusedFile::damaged(path, &error));
+                unused.push(UnusedFile::damaged(path, &error.to_string()));
             }
             return Ok(LocalTags::from_file(tags, checks).with_settings(from_settings));
         }

@@ -6,13 +6,11 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom::proto::trees::CollectTree;
 use serfdom::{NodeState, Serf, Tags};
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::check::service::{Origin, ServiceCheck};
 use serfdom_discovery::check::{Check, Outcome};
 use serfdom_discovery::definition::{Definition, NODE_ID};
-use serfdom_discovery::health::{DRAINED, DRAINED_TAG};
 use serfdom_discovery::local::actions::Target;
 use serfdom_discovery::local::error::{NoRoomAfterReload, RegistryError};
 use serfdom_discovery::local::handover::Handover;
@@ -122,8 +120,7 @@ impl LocalNode {
 
     /// Drains the node, with a reason for all members. It may be empty.
     pub(crate) async fn drain_node(&self, reason: &str) -> Result<Changed, TagsError> {
-        let set: Tags = [(DRAINED_TAG.to_owned(), DRAINED.to_owned())].collect_tree();
-        self.request_tags(TagChange { delete: Vec::new(), set, drain_reason: Some(reason.to_owned()) }).await
+        self.request_tags(TagChange::drain(reason)).await
     }
 
     // Services
@@ -323,7 +320,7 @@ impl LocalNode {
 
     // Requests
 
-    async fn request_tags(&self, change: TagChange) -> Result<Changed, TagsError> {
+    pub(crate) async fn request_tags(&self, change: TagChange) -> Result<Changed, TagsError> {
         let reply = self.request(|local, now| local.change_tags(change, now));
         self.receive(reply).await.ok_or(TagsError::ShuttingDown)?.map_err(TagsError::of)
     }

@@ -92,8 +92,10 @@ impl Discovery {
         }
 
         let name = [&settings.mdns_interface, &settings.interface].into_iter().find(|name| !name.is_empty());
-        let interface =
-            name.map(|name| interface::find(name)).transpose().map_err(DiscoveryError::Interface)?;
+        let interface = name
+            .map(|name| interface::find(name))
+            .transpose()
+            .map_err(|error| DiscoveryError::Interface(error.to_string()))?;
         let service = Arc::new(local_service(serf, &settings.discover)?);
         match name {
             Some(name) => log::info!(target: "agent", "Starting mDNS listener on interface {name}"),

@@ -1,21 +1,19 @@
 //! One service of this node, with its drain and its weight. The table of checks has the states of its checks.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serfdom_proto::swim::Instant;
-use serfdom_proto::text::go_duration;
 use serfdom_proto::trees::CollectTree;
 
 use super::running_check::{RunningCheck, any_fails};
-use crate::check::service::{Kind, OnRegistration, Origin, ServiceCheck, public_line, public_reason};
+use crate::check::service::{Origin, public_line, public_reason};
 use crate::check::state::State;
 use crate::check::{Check, Outcome};
 use crate::definition::Definition;
 use crate::local::error::InvalidChange;
-use crate::local::handover::{HandedCheck, HandedService};
+use crate::local::handover::HandedService;
 use crate::local::stored::StoredService;
-use crate::service::{CheckResult, CheckStatus, NO_RESULT, Service};
+use crate::service::{CheckStatus, Service};
 
 pub(super) struct Entry {
     pub(super) definition: Definition,

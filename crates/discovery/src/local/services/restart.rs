@@ -14,7 +14,6 @@ use crate::local::actions::CheckKey;
 use crate::local::error::RegistryError;
 use crate::local::handover::HandedService;
 use crate::local::stored::Stored;
-use crate::service::CheckResult;
 
 impl Services {
     /// Follows [`Self::restore`]. `report_age` is the time since the last report of an earlier run, if it is stored.

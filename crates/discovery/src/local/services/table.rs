@@ -1,8 +1,6 @@
 //! The entries of the services, with indexes. So no change of one service reads the others.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use serfdom_proto::swim::Instant;
+use std::collections::BTreeMap;
 
 use super::entry::Entry;
 use crate::definition::Definition;

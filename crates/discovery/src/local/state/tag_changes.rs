@@ -21,6 +21,19 @@ pub struct TagChange {
     pub drain_reason: Option<String>,
 }
 
+impl TagChange {
+    /// Drains the node, with a reason for all members. It may be empty.
+    pub fn drain(reason: &str) -> Self {
+        let mut change = Self { drain_reason: Some(reason.to_owned()), ..Self::default() };
+        change.set.insert(DRAINED_TAG.to_owned(), DRAINED.to_owned());
+        change
+    }
+
+    pub fn end_of_drain() -> Self {
+        Self { delete: vec![DRAINED_TAG.to_owned()], ..Self::default() }
+    }
+}
+
 /// The change that the running write of the tags file has.
 pub(super) struct StoringTags {
     change: TagChange,
