@@ -42,8 +42,8 @@ const HANDLERS_WAIT: Duration = Duration::from_secs(20);
 #[derive(Deserialize, Serialize)]
 pub(crate) struct Handover {
     name: Vec<u8>,
-    pub(super) local: serfdom_discovery::local::handover::Handover,
-    pub(super) history: history::Handover,
+    pub(super) local: serfdom_discovery::local::handover::HandedLocal,
+    pub(super) history: history::HandedHistory,
     pub(super) handled_values: HandledValues,
     /// The keys of the configuration, and those that the node had in the end.
     configured_keys: Vec<Vec<u8>>,

@@ -277,10 +277,10 @@ impl Drop for ActiveRequest {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
 
-    pub(in crate::api) fn limit(connections: usize, streams: usize) -> ConnectionLimit {
+    fn limit(connections: usize, streams: usize) -> ConnectionLimit {
         ConnectionLimit::new(Limits { connections, streams, queries: 1 })
     }
 

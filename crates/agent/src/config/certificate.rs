@@ -171,9 +171,9 @@ impl<'a> PemFile<'a> {
 #[cfg(test)]
 mod tests {
     use base64ct::{Base64, Encoding};
+    use serfdom_testing::Directory;
 
     use super::{CERT_FILE, CertificateError, KEY_FILE, PemFile, load};
-    use crate::support::files::testing::Directory;
 
     /// A certificate and its key.
     struct Pair {

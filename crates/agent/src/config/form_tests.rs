@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 use serfdom::settings_table::{self as table, Row, ValueType};
+use serfdom_testing::Directory;
 
 use super::form::Form;
 use super::item::Shape;
 use super::validate::{accepts, validate};
 use super::{HostNames, Sources, keys, load, read};
-use crate::support::files::testing::Directory;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Source {

@@ -71,7 +71,7 @@ mod tests {
         let addresses = addresses.iter().map(|address| address.parse().expect("an address")).collect();
         let interface = Interface { name: "eth0".into(), addresses, index: None };
         let chosen = interface.choose(bind.parse().expect("an address"));
-        chosen.map(|address| address.to_string())
+        chosen.map(|address| address.to_string()).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -116,8 +116,9 @@ pub fn load_keyring(path: &Path) -> Result<Vec<Key>, String> {
 
 #[cfg(test)]
 mod tests {
+    use serfdom_testing::Directory;
+
     use super::*;
-    use crate::support::files::testing::Directory;
 
     #[test]
     fn base64_is_decoded_as_in_go() {

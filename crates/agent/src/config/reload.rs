@@ -148,11 +148,11 @@ fn concerns_only_the_next_start(error: &Diagnostic, changed: &[String]) -> bool 
 mod tests {
     use log::Level;
     use serde_json::{Value, json};
+    use serfdom_testing::Directory;
 
     use super::{Plan, SignalSettings, plan};
     use crate::config::diagnostic::{Diagnostic, Kind};
     use crate::config::{Config, HostNames, Loaded, Sources, load};
-    use crate::support::files::testing::Directory;
 
     fn loaded(settings: &Value) -> Loaded {
         let directory = Directory::private();

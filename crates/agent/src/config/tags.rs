@@ -77,8 +77,9 @@ pub(crate) fn save(path: &Path, tags: &Tags) -> Result<(), TagsFileError> {
 
 #[cfg(test)]
 mod tests {
+    use serfdom_testing::Directory;
+
     use super::*;
-    use crate::support::files::testing::Directory;
 
     #[test]
     fn tags_need_a_key() {
@@ -118,12 +119,12 @@ mod tests {
         ] {
             let path = directory.write("tags", text);
             let error = load(&path).expect_err(text);
-            assert_eq!(error, format!("Failed to decode tags file: {message}"));
+            assert_eq!(error.to_string(), format!("Failed to decode tags file: {message}"));
         }
         let error = load(directory.path()).expect_err("a directory");
-        assert!(error.starts_with("Failed to read tags file: "), "{error}");
+        assert!(error.to_string().starts_with("Failed to read tags file: "), "{error}");
         let unwritable = directory.path().join("no/tags");
         let error = save(&unwritable, &BTreeMap::new()).expect_err("no directory");
-        assert!(error.starts_with("Failed to write tags file: open "), "{error}");
+        assert!(error.to_string().starts_with("Failed to write tags file: open "), "{error}");
     }
 }

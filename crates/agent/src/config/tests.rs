@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use serfdom::duration::GoDuration;
 use serfdom::settings_table as table;
+use serfdom_testing::Directory;
 
 use super::{HostNames, Loaded, Settings, Sources, cluster_config, keys, load};
-use crate::support::files::testing::Directory;
 
 fn flag(
     flag: &'static str,

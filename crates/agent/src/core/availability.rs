@@ -29,7 +29,7 @@ pub(crate) struct LocalAvailability {
 }
 
 /// A failed attempt of a check.
-struct Failure {
+struct FailedCheck {
     /// The ID of the service. `None` for a check of the node.
     service: Option<String>,
     check: String,
@@ -76,20 +76,20 @@ impl LocalAvailability {
     }
 }
 
-async fn attempt_of_node(check: Check) -> Option<Failure> {
+async fn attempt_of_node(check: Check) -> Option<FailedCheck> {
     let error = attempt(&check).await.into_result().err()?;
     let error = check.test.without_output(&error).to_owned();
-    Some(Failure { service: None, check: check.name, error })
+    Some(FailedCheck { service: None, check: check.name, error })
 }
 
-async fn attempt_of_service(id: String, check: ServiceCheck) -> Option<Failure> {
+async fn attempt_of_service(id: String, check: ServiceCheck) -> Option<FailedCheck> {
     let error = attempt(check.attempts()?).await.into_result().err()?;
     let error = check.public_error(&error);
-    Some(Failure { service: (id != NODE_ID).then_some(id), check: check.name, error })
+    Some(FailedCheck { service: (id != NODE_ID).then_some(id), check: check.name, error })
 }
 
 /// `None` if the check was removed during its attempt.
-fn result_of<'a>(announcement: &'a mut Announcement, failure: &Failure) -> Option<&'a mut CheckResult> {
+fn result_of<'a>(announcement: &'a mut Announcement, failure: &FailedCheck) -> Option<&'a mut CheckResult> {
     let results = match &failure.service {
         Some(id) => {
             &mut Arc::make_mut(announcement.services.iter_mut().find(|service| service.id == *id)?).checks[..]

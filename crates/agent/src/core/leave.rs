@@ -1,6 +1,7 @@
 //! The end of the local node: it hands its shared values over, and may then leave its cluster.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use serfdom::{Error, Failure, StateError};
 use tokio::sync::OnceCell;
@@ -33,7 +34,7 @@ pub(crate) enum LeaveFailure {
 
 /// The one hand-over of a node. A client, a signal and the shutdown may all request it.
 #[derive(Default)]
-pub(super) struct HandOver {
+pub(super) struct ValueHandOver {
     has_begun: AtomicBool,
     result: OnceCell<Result<(), NotHandedOver>>,
 }

@@ -48,7 +48,7 @@ use self::join::JoinError;
 use self::keys::participant::Participant;
 use self::keys::rotation::Rotations;
 use self::keys::{KeyCommand, KeyError, KeyOutcome};
-use self::leave::HandOver;
+use self::leave::ValueHandOver;
 use self::local::handle::LocalNode;
 use self::member_filter::{Filter, FilterMatcher, MatchError};
 use self::queries::ClientQuery;
@@ -95,7 +95,7 @@ pub(crate) struct Core {
     /// The lock limits the rate at which tokens cause pings.
     job_turn: Mutex<()>,
     data_dir: Option<PathBuf>,
-    hand_over: HandOver,
+    hand_over: ValueHandOver,
     is_stop_requested: watch::Sender<bool>,
     is_remote_maintenance_disabled: watch::Sender<bool>,
     reloads: Reloads,
@@ -157,7 +157,7 @@ impl Core {
             doctor: Mutex::new(Doctor::new(config, retry_join)),
             job_turn: Mutex::default(),
             data_dir: config.node.data_dir.clone(),
-            hand_over: HandOver::default(),
+            hand_over: ValueHandOver::default(),
             is_stop_requested: watch::Sender::new(false),
             is_remote_maintenance_disabled: watch::Sender::new(config.disable_remote_maintenance),
             reloads: Reloads::default(),

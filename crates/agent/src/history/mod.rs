@@ -39,7 +39,7 @@ use tokio::time::sleep_until;
 
 use self::file::HistoryFile;
 use self::records::{entry_record, state_record};
-pub(crate) use self::stored::Handover;
+pub(crate) use self::stored::HandedHistory;
 pub(crate) use self::tokens::ServiceAction;
 use self::tokens::TokenRequests;
 use self::writer::Writer;
@@ -110,10 +110,10 @@ impl History {
 
     /// Restores the entries of earlier runs, and records this start. `local` is the name of the agent's node. A
     /// handover means that `serf restart` has started the agent. It blocks to read the file, and writes nothing.
-    pub(crate) fn open(local: Name, data_dir: Option<&Path>, handover: Option<Handover>) -> Self {
+    pub(crate) fn open(local: Name, data_dir: Option<&Path>, handover: Option<HandedHistory>) -> Self {
         let start = if handover.is_some() { Entry::of_restart(&local) } else { Entry::of_start(&local) };
         let (file, stored) = data_dir.map(|directory| HistoryFile::open(directory, &local)).unzip();
-        let earlier = handover.and_then(Handover::into_queues).or(stored).unwrap_or_default();
+        let earlier = handover.and_then(HandedHistory::into_queues).or(stored).unwrap_or_default();
 
         let mut entries: Vec<Entry> = earlier.entries().cloned().collect();
         entries.sort_by_key(|entry| entry.position);
@@ -130,8 +130,8 @@ impl History {
     }
 
     /// The argument of [`Self::open`] for the agent that replaces this one.
-    pub(crate) fn handover(&self) -> Handover {
-        Handover::of(&self.state().queues)
+    pub(crate) fn handover(&self) -> HandedHistory {
+        HandedHistory::of(&self.state().queues)
     }
 
     /// Creates the observer that records the changes of members.

@@ -12,12 +12,12 @@ use serfdom_discovery::history::queue::Queues;
 /// The history that an agent passes to its successor.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct Handover {
+pub(crate) struct HandedHistory {
     entries: Vec<StoredEntry>,
     dropped: u64,
 }
 
-impl Handover {
+impl HandedHistory {
     pub(super) fn of(queues: &Queues) -> Self {
         Self { entries: queues.entries().map(StoredEntry::of).collect(), dropped: queues.dropped() }
     }

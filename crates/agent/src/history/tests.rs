@@ -5,9 +5,9 @@ use serfdom::{Cause, MemberState, Status, TransitionKind};
 use serfdom_discovery::history::queue::{ENTRIES_MAX, SUBJECT_ENTRIES_MAX};
 use serfdom_discovery::testing::member;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
+use serfdom_testing::Directory;
 
 use super::*;
-use crate::support::files::testing::Directory;
 
 /// Records a change. The members have the form `NAME STATUS KEY=VALUE...`.
 fn record(history: &History, kind: TransitionKind, previous: Option<&str>, now: &str, cause: Cause) {

@@ -127,7 +127,7 @@ mod tests {
             ("yes 10.0.0.1", "killed after more than 1048576 bytes of output"),
         ] {
             let error = run("test", script, Duration::from_secs(60)).await.expect_err(script);
-            assert!(error.starts_with(reason), "{script}: {error}");
+            assert!(error.to_string().starts_with(reason), "{script}: {error}");
         }
     }
 }

@@ -19,8 +19,9 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
+    use serfdom_testing::Directory;
+
     use super::*;
-    use crate::support::files::testing::Directory;
 
     #[test]
     fn file_is_exposed_only_if_its_directories_allow_it() {

@@ -67,8 +67,9 @@ pub(crate) fn directory_of(path: &Path) -> &Path {
 
 #[cfg(test)]
 mod tests {
+    use serfdom_testing::Directory;
+
     use super::*;
-    use crate::support::files::testing::Directory;
 
     #[test]
     fn endless_file_is_rejected_at_the_size_limit() {
@@ -79,9 +80,4 @@ mod tests {
         let error = read(Path::new("/dev/zero")).expect_err("it has no end");
         assert_eq!(error.to_string(), "read /dev/zero: the file is larger than 16777216 bytes");
     }
-}
-
-#[cfg(test)]
-pub(crate) mod testing {
-    pub(crate) use serfdom_testing::Directory;
 }

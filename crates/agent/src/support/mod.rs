@@ -10,6 +10,5 @@ pub(crate) mod logging;
 pub(crate) mod platform;
 pub(crate) mod shell;
 pub(crate) mod text;
-pub(crate) mod time_text;
 
 pub(crate) use serfdom_client::remote::duration_text;

@@ -1,5 +1,8 @@
 //! Helpers for text that people read: quoting, escaping, errors of the operating system, and similar words.
 
+use std::time::SystemTime;
+
+use chrono::{DateTime, SecondsFormat, Utc};
 use serfdom::proto::serf::USER_EVENT_MAX;
 pub(crate) use serfdom_client::os_error;
 pub(crate) use serfdom_proto::text::{list, logged_name, lossy, printable, quote};
@@ -32,6 +35,11 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         }
     }
     nearest
+}
+
+/// Formats a date by RFC 3339, in UTC and with milliseconds: `2026-11-20T23:38:04.061Z`.
+pub(crate) fn rfc3339(time: SystemTime) -> String {
+    DateTime::<Utc>::from(time).to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
 #[cfg(test)]

@@ -13,8 +13,7 @@ use serfdom_discovery::tags::parse_port;
 
 use super::query::{InstanceRow, MemberRow};
 use crate::model::view::Entry;
-use crate::support::text::printable;
-use crate::support::time_text::rfc3339;
+use crate::support::text::{printable, rfc3339};
 
 #[derive(Clone, Debug)]
 pub(super) struct Member {

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use serfdom_discovery::testing;
+use serfdom_testing::Directory;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::support::files::testing::Directory;
 
 const NAMES: &str = "{% for m in members(role='web') %}{{ m.name }}{% endfor %}";
 

@@ -18,7 +18,7 @@ use crate::service::placement::Layout;
 /// The tags, drains, services and check states of a node. It has the definitions of checks, which may be secret.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub struct Handover {
+pub struct HandedLocal {
     pub(super) tags: HandedTags,
     pub(super) drain_reason: String,
     pub(super) node_checks: HandedNodeChecks,

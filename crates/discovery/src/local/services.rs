@@ -23,7 +23,7 @@ use serfdom_proto::text::logged_name;
 use serfdom_proto::trees::CollectTree;
 
 use self::check_table::CheckTable;
-use self::entry::{Detached, Entry};
+use self::entry::{Detached, LocalService};
 use self::running_check::{RunningCheck, any_fails};
 use self::table::Table;
 use super::actions::{Change, Effects, Event};
@@ -101,19 +101,19 @@ impl Services {
     }
 
     /// The entry of a service, and never that of the node.
-    fn entry(&self, id: &str) -> Result<&Entry, RegistryError> {
+    fn entry(&self, id: &str) -> Result<&LocalService, RegistryError> {
         let service = self.entries.get(id).filter(|entry| !entry.definition.is_node());
         service.ok_or_else(|| RegistryError::Unknown(id.to_owned()))
     }
 
-    fn entry_mut(&mut self, id: &str) -> Result<&mut Entry, RegistryError> {
+    fn entry_mut(&mut self, id: &str) -> Result<&mut LocalService, RegistryError> {
         let service = self.entries.get_mut(id).filter(|entry| !entry.definition.is_node());
         service.ok_or_else(|| RegistryError::Unknown(id.to_owned()))
     }
 
     /// The ID of the service that has this one of [`Definition::check_ids`], and the position of the check.
     pub fn find_check(&self, id: &str) -> Result<(String, usize), RegistryError> {
-        let find = |entry: &Entry| {
+        let find = |entry: &LocalService| {
             let index = entry.definition.check_ids.iter().position(|other| other == id)?;
             Some((entry.definition.id().to_owned(), index))
         };
@@ -239,7 +239,7 @@ impl Services {
         }
     }
 
-    fn ids(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<String> {
+    fn ids(&self, is_wanted: impl Fn(&LocalService) -> bool) -> Vec<String> {
         self.entries
             .iter()
             .filter(|entry| is_wanted(entry))

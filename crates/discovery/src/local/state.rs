@@ -31,7 +31,7 @@ pub use self::tag_changes::TagChange;
 use super::actions::{Action, Change, CheckKey, Event, Target, Write, WriteError};
 use super::error::{NoRoomAfterReload, RegistryError, TagsError};
 use super::failing_tag::FailingTag;
-use super::handover::Handover;
+use super::handover::HandedLocal;
 use super::replies::{Changed, Client, Replies, Reply, TagsResult};
 use super::schedule::Schedule;
 use super::services::Services;
@@ -136,7 +136,7 @@ pub struct Restored {
     pub stored: Stored,
     /// The time since the last report for any `ttl` check. `None` if no file has it.
     pub report_age: Option<Duration>,
-    pub handover: Option<Handover>,
+    pub handover: Option<HandedLocal>,
 }
 
 impl Local {

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use serde_json::json;
 use serfdom_discovery::check::Check;
 use serfdom_discovery::local::actions::{Action, CheckKey, Target, Write, WriteError};
-use serfdom_discovery::local::handover::Handover;
+use serfdom_discovery::local::handover::HandedLocal;
 use serfdom_discovery::local::services::Report;
 use serfdom_discovery::local::state::{Local, LocalConfig, Restored};
 use serfdom_discovery::local::stored::Stored;
@@ -69,7 +69,7 @@ impl Machine {
     }
 
     /// Starts the agent and its node.
-    pub(super) fn start(&mut self, sim: &mut Sim, handover: Option<Handover>) {
+    pub(super) fn start(&mut self, sim: &mut Sim, handover: Option<HandedLocal>) {
         let (now, name) = (sim.now(), sim.name(self.at).to_string());
         let mut tags = LocalTags::from_configuration(Tags::new(), "disk".into());
         if self.disk.is_drained {

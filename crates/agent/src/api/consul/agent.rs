@@ -1,6 +1,10 @@
 //! `/v1/agent/self` and `/v1/agent/members`: this agent and its member list.
 
+use std::env::consts::{ARCH, OS};
+use std::time::UNIX_EPOCH;
+
 use axum::Router;
+use axum::response::Response;
 use axum::routing::get;
 use serde::Serialize;
 use serde_json::json;
@@ -11,7 +15,7 @@ use super::error::{ApiResult, server_error};
 use super::filter::{Filter, shapes};
 use super::objects::node_id;
 use super::request::{Context, invalid};
-use super::{coordinate, host, status};
+use super::{coordinate, status};
 use crate::support::text::lossy;
 
 /// The version of Consul that the agent reports. Nomad places services only on nodes with at least this one.
@@ -23,7 +27,7 @@ pub(super) fn routes() -> Router {
     Router::new()
         .route("/v1/agent/self", get(describe_self))
         .route("/v1/agent/members", get(list_members))
-        .route("/v1/agent/host", get(host::describe))
+        .route("/v1/agent/host", get(host))
 }
 
 #[derive(Serialize)]
@@ -129,4 +133,18 @@ impl MemberObject {
             delegate_cur: versions.delegate_cur,
         }
     }
+}
+
+/// The machine of the agent, as far as all systems report it.
+/// As in Consul, a part that was not collected is `null`.
+async fn host(cx: Context) -> Response {
+    let os = if OS == "macos" { "darwin" } else { OS };
+    cx.json(&json!({
+        "Host": {"hostname": gethostname::gethostname().to_string_lossy(), "os": os, "kernelArch": ARCH},
+        "Memory": null,
+        "CPU": null,
+        "Disk": null,
+        "CollectionTime": UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64,
+        "Errors": null,
+    }))
 }

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::answer::{Answer, Indexed};
 use super::error::{ApiResult, server_error};
-use super::floor::Floor;
+use super::floor::IndexFloor;
 use super::index::Indexes;
 use super::request::{Context, invalid};
 use super::revision::{Basis, Comparison};
@@ -82,7 +82,7 @@ struct Table<S: Source> {
 }
 
 impl<S: Source> Results<S> {
-    pub(super) fn new(floor: Arc<Floor>) -> Self {
+    pub(super) fn new(floor: Arc<IndexFloor>) -> Self {
         Self(Arc::new(Mutex::new(Table {
             state: None,
             indexes: Indexes::new(floor),

@@ -11,7 +11,7 @@ use super::selection::View;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Entry<'a> {
+struct NodeCoordinate<'a> {
     node: &'a str,
     segment: &'static str,
     coord: Value,
@@ -41,10 +41,10 @@ pub(super) fn datacenters(view: &View<'_>, own: &Datacenter) -> Answer {
 }
 
 /// The entries of those members that have a coordinate.
-fn entries<'a>(view: &View<'a>, nodes: impl IntoIterator<Item = &'a Node>) -> Vec<Entry<'a>> {
+fn entries<'a>(view: &View<'a>, nodes: impl IntoIterator<Item = &'a Node>) -> Vec<NodeCoordinate<'a>> {
     let coordinates = view.coordinates();
     let entry = |node: &'a Node| {
-        Some(Entry { node: &node.name, segment: "", coord: object(coordinates.get(&node.id)?) })
+        Some(NodeCoordinate { node: &node.name, segment: "", coord: object(coordinates.get(&node.id)?) })
     };
     nodes.into_iter().filter_map(entry).collect()
 }

@@ -34,13 +34,13 @@ struct Stored {
 }
 
 #[derive(Default)]
-pub(super) struct Floor {
+pub(super) struct IndexFloor {
     raised: AtomicU64,
     /// The floor of the next run.
     reserved: watch::Sender<u64>,
 }
 
-impl Floor {
+impl IndexFloor {
     /// Continues from the file in this directory, and starts the task that writes it.
     pub(super) fn stored_in(data_dir: &Path) -> Self {
         let (floor, path) = (Self::default(), data_dir.join(FILE_NAME));
@@ -128,7 +128,7 @@ mod tests {
     fn floor_after(content: &str) -> u64 {
         let directory = Directory::new();
         directory.write(FILE_NAME, content);
-        Floor::stored_in(directory.path()).raised.into_inner()
+        IndexFloor::stored_in(directory.path()).raised.into_inner()
     }
 
     #[tokio::test]
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn one_high_index_leaves_the_floor_of_the_others() {
-        let floor = Floor::default();
+        let floor = IndexFloor::default();
         floor.reserve(31_000_000);
         floor.reserve(1_800_000_000);
         assert_eq!(*floor.reserved.borrow(), 31_000_000 + RESERVE);

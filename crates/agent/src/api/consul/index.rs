@@ -9,7 +9,7 @@ use std::time::Instant;
 use tokio::sync::watch;
 
 use super::answer::{Answer, Indexed};
-use super::floor::Floor;
+use super::floor::IndexFloor;
 use super::revision::{Basis, Revision};
 
 /// Maximum size of the encoded results that are kept for further clients, in bytes. One larger result is kept alone.
@@ -22,7 +22,7 @@ const ENTRY_SIZE: usize = 512;
 /// The indexes of the results that clients have asked for, by their query.
 pub(super) struct Indexes<Q> {
     entries: HashMap<Q, Entry>,
-    floor: Arc<Floor>,
+    floor: Arc<IndexFloor>,
     /// The sum of the kept bodies, in bytes.
     answers_size: usize,
     /// The memory of the entries that were added since [`Self::forget_oldest`], in bytes.
@@ -53,7 +53,7 @@ impl Entry {
 }
 
 impl<Q: Clone + Eq + Hash> Indexes<Q> {
-    pub(super) fn new(floor: Arc<Floor>) -> Self {
+    pub(super) fn new(floor: Arc<IndexFloor>) -> Self {
         Self { entries: HashMap::new(), floor, answers_size: 0, added_size: 0 }
     }
 

@@ -5,7 +5,6 @@ mod agent;
 mod answer;
 mod blocking;
 mod catalog;
-mod changed;
 mod consistency;
 mod coordinate;
 mod datacenter;
@@ -13,7 +12,6 @@ mod error;
 mod filter;
 mod floor;
 mod health;
-mod host;
 mod index;
 mod kv;
 mod local;
@@ -40,7 +38,7 @@ use tokio::sync::Semaphore;
 
 use self::blocking::Results;
 use self::datacenter::Datacenter;
-use self::floor::Floor;
+use self::floor::IndexFloor;
 use super::connection_limit::{ConnectionLimit, Limits};
 use super::http::{BoundListener, HttpServer};
 use super::listen_error::ListenError;
@@ -101,8 +99,8 @@ pub(crate) fn start(
     }
 
     let floor = Arc::new(match data_dir {
-        Some(directory) if core.node().has_locked_data_dir() => Floor::stored_in(directory),
-        _ => Floor::default(),
+        Some(directory) if core.node().has_locked_data_dir() => IndexFloor::stored_in(directory),
+        _ => IndexFloor::default(),
     });
 
     let locality = core.catalog().locality();

@@ -12,8 +12,8 @@ use axum::{Extension, Router};
 
 use super::error::{ApiError, ApiResult, not_found};
 use super::path::{clean_key, redirect_to_clean};
-use super::request::{Context, Operation};
-use super::{Api, agent, changed, consistency, kv, local, query, refusals, register, rights, source, status};
+use super::request::{Context, Operation, parse_flag};
+use super::{Api, agent, consistency, kv, local, query, refusals, register, rights, source, status};
 use crate::api::http::connection::Client;
 use crate::api::http::routes::{URL_MAX, admit, forbid_caching_and_sniffing, logged, url_too_long};
 
@@ -77,7 +77,7 @@ async fn check_and_run(mut cx: Context, mut request: Request, next: Next) -> Api
     cx.check_scope(uri.path(), request.headers())?;
     consistency::mode(&cx)?;
     if request.method() == Method::GET {
-        changed::warn_of_parameters(&cx, uri.path());
+        warn_of_parameters(&cx, uri.path());
     }
 
     if cx.has("dc") {
@@ -147,4 +147,29 @@ fn set_bearer_token(cx: &Context, headers: &mut HeaderMap) {
     // A token that no header can hold counts as a wrong one.
     let value = HeaderValue::from_bytes(&[b"Bearer ", token].concat());
     headers.insert(AUTHORIZATION, value.unwrap_or(const { HeaderValue::from_static("Bearer ") }));
+}
+
+/// Logs the parameters of a `GET` request that release 0.1.0 read differently from Consul. No answer suits both.
+fn warn_of_parameters(cx: &Context, path: &str) {
+    let warn = |text: &str| {
+        cx.warn(path, &format!("{text}, as in Consul but unlike in Serfdom 0.1.0; remove the parameter"))
+    };
+
+    for name in ["raw", "keys", "recurse", "wan"] {
+        if cx.value(name).and_then(parse_flag) == Some(false) {
+            warn(&format!("'{name}=false' counts as true"));
+        }
+    }
+
+    if path == "/v1/catalog/services" || path.starts_with("/v1/health/checks/") {
+        if cx.values("tag").any(|tag| !tag.is_empty()) {
+            warn("'tag' has no effect on this route");
+        }
+    } else if cx.values("tag").any(str::is_empty) {
+        warn("an empty 'tag' selects only the instances with an empty tag");
+    }
+
+    if cx.values("node-meta").any(str::is_empty) {
+        warn("an empty 'node-meta' selects no node");
+    }
 }

@@ -175,7 +175,7 @@ mod tests {
     use serfdom::Serf;
 
     use super::*;
-    use crate::api::connection_limit::tests::limit;
+    use crate::api::connection_limit::{ConnectionLimit, Limits};
 
     /// A node whose subscribers have a queue of two events.
     async fn node() -> Serf {
@@ -188,7 +188,8 @@ mod tests {
     async fn slow_client_receives_number_of_dropped_events() {
         let serf = node().await;
         let filters = EventFilter::parse_list("user:a").expect("valid");
-        let active = limit(1, 1).admit(true).slot.begin();
+        let active =
+            ConnectionLimit::new(Limits { connections: 1, streams: 1, queries: 1 }).admit(true).slot.begin();
         let (sender, lost) = std::sync::mpsc::channel();
         let on_lost = move |count| _ = sender.send(count);
         let events =
@@ -212,7 +213,7 @@ mod tests {
 
     #[tokio::test]
     async fn dropped_stream_frees_its_slot() {
-        let limit = limit(2, 1);
+        let limit = ConnectionLimit::new(Limits { connections: 2, streams: 1, queries: 1 });
         let mut clients = [(); 2].map(|()| limit.admit(true));
         let active = clients[0].slot.hold(Resource::EventStream).expect("there is room");
         drop(event_stream(futures_util::stream::pending(), active));

@@ -2,8 +2,9 @@
 
 #![allow(deprecated, reason = "the attribute marks parameters in the OpenAPI document")]
 
+use axum::Json;
+use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use axum::{Json, http::StatusCode};
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
 use serfdom::{Condition, Coordinate, Member, Name};
@@ -14,8 +15,7 @@ use super::deprecated::json_line;
 use super::error::{ApiResult, bad_request, unavailable};
 use crate::core::member_filter::{self, MatchError};
 use crate::model::members::{MemberDocument, RoundTrip};
-use crate::support::text::{lossy, quote};
-use crate::support::time_text::rfc3339;
+use crate::support::text::{lossy, quote, rfc3339};
 
 /// Which members to list. A member must match all conditions.
 #[derive(Default, Deserialize, IntoParams)]

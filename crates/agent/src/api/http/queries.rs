@@ -243,7 +243,7 @@ mod tests {
     use serfdom::Serf;
 
     use super::*;
-    use crate::api::connection_limit::tests::limit;
+    use crate::api::connection_limit::{ConnectionLimit, Limits};
 
     fn query_of(body: &str) -> ApiResult<serfdom::Query> {
         serde_json::from_str::<QueryRequest>(body).expect("known keys").into_query()
@@ -309,7 +309,8 @@ mod tests {
         let config = serfdom::Config { bind, ..serfdom::Config::local("me") };
         let (serf, _) = Serf::start(config).await.expect("it starts");
         let replies = serf.query(serfdom::Query::new("x")).await.expect("sent");
-        let active = limit(1, 1).admit(true).slot.begin();
+        let active =
+            ConnectionLimit::new(Limits { connections: 1, streams: 1, queries: 1 }).admit(true).slot.begin();
         let body = event_stream(reply_events(replies), active).into_body();
         serf.shutdown().await;
         let text = to_bytes(body, usize::MAX).await.expect("it ends");

@@ -68,12 +68,12 @@ pub(super) async fn stream_value_changes(cx: Context, Query(filter): Query<KeyFi
 
     let active = cx.slot.hold(Resource::EventStream).map_err(try_later)?;
     let watch = values.watch(keys.as_str());
-    let follower = Follower { watch, keys, unsent: Vec::new().into_iter(), phase: Phase::Opened };
+    let follower = ValueStream { watch, keys, unsent: Vec::new().into_iter(), phase: Phase::Opened };
     Ok(event_stream(probed(follower.events(), cx.socket.clone()), active))
 }
 
 /// The position of one stream.
-struct Follower {
+struct ValueStream {
     watch: ValueWatch,
     /// The watch of one key also returns the longer keys, which the client may have no right to read.
     keys: ReadableKeys,
@@ -88,7 +88,7 @@ enum Phase {
     Synced,
 }
 
-impl Follower {
+impl ValueStream {
     fn events(self) -> impl Stream<Item = sse::Event> {
         let events = stream::unfold(self, async |mut follower| Some((follower.next().await?, follower)));
         events.map(|event| server_sent(event.event, &event))

@@ -24,8 +24,7 @@ use super::parameters::not_empty;
 use crate::api::operations::values::{ListValues, ReadValue, WriteValue};
 use crate::core::values::error::ValueError;
 use crate::core::values::history::with_origin;
-use crate::support::text::quote;
-use crate::support::time_text::rfc3339;
+use crate::support::text::{quote, rfc3339};
 
 /// A list is sent in pieces of about this many bytes. The node waits while the agent encodes a piece.
 const PIECE_BYTES: usize = 256 << 10;

@@ -17,8 +17,7 @@ use crate::core::values::Decision;
 use crate::core::values::error::ValueError;
 use crate::core::values::history::{DeletedValue, revived_after, with_origin};
 use crate::model::tokens::{Need, Right};
-use crate::support::text::logged_name;
-use crate::support::time_text::rfc3339;
+use crate::support::text::{logged_name, rfc3339};
 
 /// The number of keys that the result of a revert names. All keys of a cluster would not fit into a response.
 const NAMED_KEYS_MAX: usize = 1000;

@@ -197,11 +197,11 @@ fn ambiguity_warning(row: &Row, written: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use serfdom_testing::Directory;
 
     use super::{decode, suggestion};
     use crate::config::validate::validate;
     use crate::config::{HostNames, Sources, keys, load};
-    use crate::support::files::testing::Directory;
 
     fn sources(variables: &[(&str, &str)]) -> Sources {
         let environment = variables.iter().map(|(name, value)| (name.into(), value.into())).collect();

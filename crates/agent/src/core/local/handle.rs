@@ -13,7 +13,7 @@ use serfdom_discovery::check::{Check, Outcome};
 use serfdom_discovery::definition::{Definition, NODE_ID};
 use serfdom_discovery::local::actions::Target;
 use serfdom_discovery::local::error::{NoRoomAfterReload, RegistryError};
-use serfdom_discovery::local::handover::Handover;
+use serfdom_discovery::local::handover::HandedLocal;
 use serfdom_discovery::local::replies::{Changed, ServiceResult};
 use serfdom_discovery::local::services::{Report, Services};
 use serfdom_discovery::local::state::{Local, Reload, TagChange};
@@ -286,7 +286,7 @@ impl LocalNode {
     /// Stops the checks, completes the earlier changes, and returns the state for the next agent.
     ///
     /// Changes fail from the first poll on. After the return, the node keeps its tags and its member state for good.
-    pub(crate) async fn handover(&self) -> Handover {
+    pub(crate) async fn handover(&self) -> HandedLocal {
         let (closed_at, written) = self.shared.change(|local, now| (now, local.close(now)));
 
         let _ = self.has_stopped_checks.clone().wait_for(|has_stopped| *has_stopped).await;

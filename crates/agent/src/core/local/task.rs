@@ -10,7 +10,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use serfdom::{NodeState, Serf, Tags};
 use serfdom_discovery::check::Check;
 use serfdom_discovery::local::actions::{Action, CheckKey, Target, Write, WriteError};
-use serfdom_discovery::local::handover::Handover;
+use serfdom_discovery::local::handover::HandedLocal;
 use serfdom_discovery::local::state::{Local, Restored};
 use serfdom_discovery::local::tags::LocalTags;
 use serfdom_discovery::service::announcement::Records;
@@ -75,7 +75,7 @@ impl RestoredTags {
     pub(crate) fn start_checks(
         self,
         config: &Config,
-        handover: Option<Handover>,
+        handover: Option<HandedLocal>,
         telemetry: Telemetry,
         history: History,
     ) -> Result<StartingNode, ReadError> {

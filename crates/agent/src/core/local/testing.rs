@@ -1,10 +1,10 @@
 //! Configurations and services for tests.
 
 use serde_json::{Value, json};
+use serfdom_testing::Directory;
 
 use crate::config::{Config, HostNames, Loaded, ServiceSettings, Sources, load};
 use crate::history::History;
-use crate::support::files::testing::Directory;
 use crate::telemetry::{self, Telemetry};
 
 pub(super) fn loaded(settings: &Value) -> Loaded {

@@ -54,8 +54,9 @@ impl UnusedFile {
 
 #[cfg(test)]
 mod tests {
+    use serfdom_testing::Directory;
+
     use super::*;
-    use crate::support::files::testing::Directory;
 
     #[test]
     fn file_is_renamed_only_with_the_lock() {

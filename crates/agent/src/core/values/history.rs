@@ -6,7 +6,7 @@ use serfdom::{SharedValue, SharedValues, StateError, ValueVersion};
 use serfdom_client::remote::values::{Change, Value, Version, check_key};
 use tokio::task::coop::consume_budget;
 
-use crate::support::time_text::rfc3339;
+use crate::support::text::rfc3339;
 
 /// A deleted key whose last value the node still has.
 pub(crate) struct DeletedValue {

@@ -6,8 +6,7 @@ use serfdom::Serf;
 use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::values::Status;
 
-use crate::support::text::lossy;
-use crate::support::time_text::rfc3339;
+use crate::support::text::{lossy, rfc3339};
 
 pub(super) fn status_of(serf: &Serf) -> Status {
     let node = serf.values().status();

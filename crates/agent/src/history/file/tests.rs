@@ -1,9 +1,9 @@
 //! What a start reads from `history.log`, and what the writes leave of it.
 
 use serfdom_discovery::history::entry::Change;
+use serfdom_testing::Directory;
 
 use super::*;
-use crate::support::files::testing::Directory;
 use crate::support::journal::FULL_MIN;
 
 const FORMAT_1: &str = include_str!("../../../../../compatibility/formats/history-log-1.jsonl");

@@ -171,8 +171,9 @@ mod tests {
     use std::io::{BufRead, BufReader};
     use std::os::unix::net::{UnixDatagram, UnixListener};
 
+    use serfdom_testing::Directory;
+
     use super::*;
-    use crate::support::files::testing::Directory;
     use crate::support::logging::Log;
 
     fn daemon(path: &Path) -> UnixDatagram {

@@ -125,7 +125,7 @@ impl ValueWatches {
 
     fn start(&mut self, handler: &EventHandler) -> AbortHandle {
         let key = format!("{}={}", handler.filter.name, handler.script);
-        let follower = Follower {
+        let follower = HandlerWatch {
             serf: self.serf.clone(),
             catalog: self.catalog.clone(),
             handler: handler.clone(),
@@ -140,7 +140,7 @@ impl ValueWatches {
 }
 
 /// The task of one handler.
-struct Follower {
+struct HandlerWatch {
     serf: Serf,
     catalog: Arc<LiveCatalog>,
     handler: EventHandler,
@@ -153,7 +153,7 @@ struct Follower {
     inherited: Option<u64>,
 }
 
-impl Follower {
+impl HandlerWatch {
     async fn run(mut self) {
         let script = self.handler.script.clone();
         loop {

@@ -15,7 +15,7 @@ use crate::local::handover::HandedService;
 use crate::local::stored::StoredService;
 use crate::service::{CheckStatus, Service};
 
-pub(super) struct Entry {
+pub(super) struct LocalService {
     pub(super) definition: Definition,
     pub(super) is_drained: bool,
     /// Empty if the service is not drained, or no client has given a reason.
@@ -26,12 +26,12 @@ pub(super) struct Entry {
 
 /// An entry with its checks, while it is outside the tables.
 pub(super) struct Detached {
-    pub(super) entry: Entry,
+    pub(super) entry: LocalService,
     /// In the order of the definition.
     pub(super) checks: Vec<RunningCheck>,
 }
 
-impl Entry {
+impl LocalService {
     pub(super) fn is_registered(&self) -> bool {
         self.definition.origin == Origin::Client
     }
@@ -133,7 +133,8 @@ impl Detached {
             // A new service fails until its first results.
             let checks =
                 definition.checks.iter().map(|check| RunningCheck::new(check.clone(), true, now)).collect();
-            let entry = Entry { definition, is_drained: false, drain_reason: String::new(), weight: None };
+            let entry =
+                LocalService { definition, is_drained: false, drain_reason: String::new(), weight: None };
             return Self { entry, checks };
         };
 
@@ -158,7 +159,7 @@ impl Detached {
                     .with_report(reports.remove(&check.name), now),
             });
         }
-        Self { entry: Entry { definition, ..entry }, checks }
+        Self { entry: LocalService { definition, ..entry }, checks }
     }
 
     /// What the last agent had for this definition. No attempt of it is requested yet.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::entry::Entry;
+use super::entry::LocalService;
 use crate::definition::Definition;
 use crate::definition::admission::{CheckIds, Conflict, Room, TooLarge};
 use crate::service::CheckResult;
@@ -10,7 +10,7 @@ use crate::service::CheckResult;
 #[derive(Default)]
 pub(super) struct Table {
     /// By ID.
-    entries: BTreeMap<String, Entry>,
+    entries: BTreeMap<String, LocalService>,
     check_ids: CheckIds,
     room: Room,
 }
@@ -20,17 +20,17 @@ impl Table {
         self.entries.len()
     }
 
-    pub(super) fn get(&self, id: &str) -> Option<&Entry> {
+    pub(super) fn get(&self, id: &str) -> Option<&LocalService> {
         self.entries.get(id)
     }
 
     /// Sorted by ID.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &LocalService> {
         self.entries.values()
     }
 
     /// The entry that has this one of [`Definition::check_ids`].
-    pub(super) fn owner_of_check(&self, check: &str) -> Option<&Entry> {
+    pub(super) fn owner_of_check(&self, check: &str) -> Option<&LocalService> {
         self.get(self.check_ids.owner(check)?)
     }
 
@@ -50,14 +50,14 @@ impl Table {
     }
 
     /// Adds an entry whose ID is free.
-    pub(super) fn insert(&mut self, entry: Entry) {
+    pub(super) fn insert(&mut self, entry: LocalService) {
         let id = entry.definition.id().to_owned();
         self.check_ids.add(&entry.definition);
         self.room.add(&entry.definition);
         self.entries.insert(id, entry);
     }
 
-    pub(super) fn remove(&mut self, id: &str) -> Option<Entry> {
+    pub(super) fn remove(&mut self, id: &str) -> Option<LocalService> {
         let entry = self.entries.remove(id)?;
 
         self.check_ids.remove(&entry.definition);
@@ -66,15 +66,15 @@ impl Table {
     }
 
     /// For the drain and the weight of an entry. Its definition must stay.
-    pub(super) fn get_mut(&mut self, id: &str) -> Option<&mut Entry> {
+    pub(super) fn get_mut(&mut self, id: &str) -> Option<&mut LocalService> {
         self.entries.get_mut(id)
     }
 }
 
 impl std::ops::Index<&str> for Table {
-    type Output = Entry;
+    type Output = LocalService;
 
-    fn index(&self, id: &str) -> &Entry {
+    fn index(&self, id: &str) -> &LocalService {
         &self.entries[id]
     }
 }

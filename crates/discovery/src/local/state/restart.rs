@@ -8,7 +8,7 @@ use crate::check::all_failing;
 use crate::definition::NODE_ID;
 use crate::local::actions::{Action, CheckKey, Target};
 use crate::local::error::NoRoomAfterReload;
-use crate::local::handover::{HandedNodeChecks, Handover};
+use crate::local::handover::{HandedLocal, HandedNodeChecks};
 use crate::local::stored::Stored;
 use crate::local::tags::{after_restart, check_size};
 use crate::service::placement::Layout;
@@ -39,7 +39,7 @@ impl Local {
     }
 
     /// Returns the state, with its clocks as they were at [`Self::close`]. No announcement follows.
-    pub fn handover(&mut self, layout: Layout, closed_at: Instant) -> Handover {
+    pub fn handover(&mut self, layout: Layout, closed_at: Instant) -> HandedLocal {
         self.phase = Phase::Stopped;
         self.schedule.remove(Target::MemberState);
         self.schedule.remove(Target::Tags);
@@ -50,7 +50,7 @@ impl Local {
 
         let (tag, tag_changes_in) = self.failing_tag.handover(closed_at);
         let checks = self.services.tag_checks_handover(closed_at);
-        Handover {
+        HandedLocal {
             tags: self.tags.handover(),
             drain_reason: self.drain_reason.clone(),
             node_checks: HandedNodeChecks { checks, tag, tag_changes_in },
@@ -65,11 +65,11 @@ impl Local {
     pub(super) fn take_over(
         &mut self,
         config: &LocalConfig,
-        handover: Handover,
+        handover: HandedLocal,
         file: &Stored,
         now: Instant,
     ) {
-        let Handover { tags, drain_reason, node_checks, services, layout } = handover;
+        let HandedLocal { tags, drain_reason, node_checks, services, layout } = handover;
         self.first_layout = layout;
         self.services.take_over_tag_checks(&config.checks, &node_checks.checks, now);
         self.failing_tag.take_over(

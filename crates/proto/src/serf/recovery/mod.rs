@@ -6,22 +6,22 @@
 //! | [`rejoin`] | contacts the members of the snapshot after a restart |
 //! | [`first_state`] | fetches the first full state, and decides when the member list is complete |
 //! | [`early_joiners`] | passes the clocks of the cluster on to the peers that have joined too early |
-//! | [`cut_off`] | keeps the members that failed while no peer answered |
+//! | [`silent_members`] | keeps the members that failed while no peer answered |
 //!
 //! The methods return the peers to contact, and the caller starts the pings and push/pulls.
 
-mod cut_off;
 mod early_joiners;
 mod first_state;
 mod rejoin;
+mod silent_members;
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use self::cut_off::SilentMembers;
 use self::early_joiners::EarlyJoiners;
 use self::first_state::{FirstState, JOIN_TIME};
 use self::rejoin::{Rejoin, RejoinStep};
+use self::silent_members::SilentMembers;
 use crate::serf::absence::{Absence, AbsenceKind};
 use crate::serf::context::Context;
 use crate::serf::deadline::Deadline;

@@ -4,8 +4,9 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::sync::{Arc, Barrier};
 
+use serfdom_testing::Directory;
+
 use super::*;
-use crate::support::files::testing::Directory;
 
 fn bind(path: &Path) -> Result<BoundListener, ListenError> {
     BoundListener::bind(&RpcAddress::Unix(path.to_owned()), &mut KeptSockets::default())

@@ -1,10 +1,11 @@
 use std::fs;
 use std::path::MAIN_SEPARATOR;
 
+use serfdom_testing::Directory;
+
 use super::{Definitions, read};
 use crate::config::collector::Collector;
 use crate::config::consul::check::ConsulCheck;
-use crate::support::files::testing::Directory;
 
 /// Reads these files, and asserts that each diagnostic begins with the expected text.
 #[track_caller]

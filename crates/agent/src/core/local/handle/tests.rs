@@ -4,12 +4,12 @@ use futures_util::FutureExt;
 use serde_json::json;
 use serfdom_discovery::local::state::DELAY;
 use serfdom_discovery::testing::decode;
+use serfdom_testing::Directory;
 use tokio::time::advance;
 
 use super::*;
 use crate::core::local::task::{LocalTask, RestoredTags};
 use crate::core::local::testing::{config, history, settings, telemetry};
-use crate::support::files::testing::Directory;
 
 async fn running(config: &Config) -> (LocalTask, Serf) {
     let tags = RestoredTags::read(config).expect("no drain");

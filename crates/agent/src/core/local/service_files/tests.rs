@@ -3,12 +3,12 @@
 use std::fs;
 
 use serde_json::json;
+use serfdom_testing::Directory;
 
 use super::*;
 use crate::config::service::Written;
 use crate::core::local::stored::FileService;
 use crate::core::local::testing::settings;
-use crate::support::files::testing::Directory;
 use crate::support::journal::FULL_MIN;
 
 fn open(directory: &Directory) -> (ServiceFiles, usize) {

@@ -6,7 +6,7 @@ use super::{Bench, error, reply, restored};
 use crate::check::Outcome;
 use crate::local::actions::Target::{self, DrainFile, LastReportFile, MemberState, ServicesFile, TagsFile};
 use crate::local::actions::{CheckKey, Write};
-use crate::local::handover::Handover;
+use crate::local::handover::HandedLocal;
 use crate::local::services::Report;
 use crate::local::state::{DELAY, Restored};
 use crate::service::placement::Layout;
@@ -179,7 +179,7 @@ fn unreadable_service_of_a_handover_affects_no_other() {
         "db": service(json!({"name": "db", "port": 80, "later": 1})),
         "web": service(json!({"name": "web", "port": 80})),
     });
-    let handover: Handover = serde_json::from_value(json!({"services": services})).expect("a handover");
+    let handover: HandedLocal = serde_json::from_value(json!({"services": services})).expect("a handover");
 
     let new = Bench::start(&json!({}), Restored { handover: Some(handover), ..restored(&[]) });
 

@@ -28,9 +28,9 @@ const NAMES_MAX: usize = 16;
 
 const COLLECTED: &str = "the cluster had deleted them before its last collection, or did not have them then";
 
-/// When the store is looked at.
+/// When this node next checks whether old deletions can be forgotten.
 #[derive(Debug, Default)]
-pub(super) struct Reviews {
+pub(super) struct UpkeepTimers {
     /// The next look for a round. `None` while none is needed.
     next: Option<Instant>,
     /// When this node first had a peer.
@@ -40,7 +40,7 @@ pub(super) struct Reviews {
     forgotten_until: u64,
 }
 
-impl Reviews {
+impl UpkeepTimers {
     pub(super) fn next(&self) -> Option<Instant> {
         self.next
     }
@@ -48,7 +48,7 @@ impl Reviews {
 
 /// The keys that this node has brought into its cluster, and when. An earlier floor says nothing about them.
 #[derive(Debug, Default)]
-pub(super) struct Brought {
+pub(super) struct KeysBeforeJoin {
     keys: BTreeSet<Name>,
     at: Instant,
     date: u64,
@@ -196,7 +196,7 @@ impl Values {
         // The clock may have been wrong at that time, or may be now.
         let date = Instant::from_nanos(self.clocks.date(cx.now())) - cx.now().since(self.brought.at);
         if floor > date.as_nanos().min(self.brought.date) {
-            self.brought = Brought::default();
+            self.brought = KeysBeforeJoin::default();
         }
         let brought = &self.brought.keys;
 
@@ -302,6 +302,6 @@ impl Values {
 
     pub(super) fn bring_all_keys(&mut self, cx: &Context) {
         let keys = self.entries.store().with_prefix(b"").map(|entry| entry.key.clone()).collect();
-        self.brought = Brought { keys, at: cx.now(), date: self.clocks.date(cx.now()) };
+        self.brought = KeysBeforeJoin { keys, at: cx.now(), date: self.clocks.date(cx.now()) };
     }
 }

@@ -26,7 +26,7 @@ const SHORT_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The handover of a node, and its flushes.
 #[derive(Debug, Default)]
-pub(crate) struct Handover {
+pub(crate) struct ValueHandOver {
     stage: Stage,
     commands: Vec<CommandId>,
     /// Whether values have changed, or a member has left, since a peer last had all of them.
@@ -60,7 +60,7 @@ struct Flush {
     comparison: Comparison,
 }
 
-impl Handover {
+impl ValueHandOver {
     pub(crate) fn has_begun(&self) -> bool {
         !matches!(self.stage, Stage::NotBegun)
     }

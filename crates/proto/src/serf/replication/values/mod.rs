@@ -35,7 +35,7 @@ use crate::serf::replication::store::Store;
 use crate::serf::replication::values::clocks::Clocks;
 use crate::serf::replication::values::copies::Copies;
 use crate::serf::replication::values::entries::Entries;
-use crate::serf::replication::values::handover::Handover;
+use crate::serf::replication::values::handover::ValueHandOver;
 use crate::serf::replication::values::kinship::Kinship;
 use crate::serf::replication::values::rounds::Rounds;
 use crate::serf::roster::Roster;
@@ -70,14 +70,14 @@ pub(super) struct Values {
     copies: Copies,
     clocks: Clocks,
     kinship: Kinship,
-    handover: Handover,
+    handover: ValueHandOver,
     rounds: Rounds,
     preparations: Vec<preparations::Preparation>,
     /// The records whose comparisons have not begun.
     unprepared: Vec<(CommandId, Box<RecordWrite>)>,
-    brought: floor::Brought,
+    brought: floor::KeysBeforeJoin,
     reunion: reunion::Reunion,
-    reviews: floor::Reviews,
+    reviews: floor::UpkeepTimers,
     /// Whether the disk is known to lack values. Even a node without a cluster then needs a peer or an operator.
     has_gaps: bool,
     /// Whether the disk shows that this node has caught up with a cluster before, and how large that was.
@@ -290,7 +290,7 @@ impl Values {
         self.handover.begin(cx, command);
     }
 
-    pub(super) fn handover(&self) -> &Handover {
+    pub(super) fn handover(&self) -> &ValueHandOver {
         &self.handover
     }
 
