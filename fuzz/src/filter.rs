@@ -1,6 +1,6 @@
 //! The parser of the parameter `filter` of Consul's API.
 
-#[path = "../../crates/agent/src/api/consul/filter/syntax.rs"]
+#[path = "../../crates/consul/src/filter/syntax.rs"]
 mod syntax;
 
 use syntax::{Problem, parse};

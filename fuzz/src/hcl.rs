@@ -1,6 +1,6 @@
 //! The agent's parser for HCL.
 
-#[path = "../../crates/agent/src/config/consul/hcl/mod.rs"]
+#[path = "../../crates/config/src/consul/hcl/mod.rs"]
 mod syntax;
 
 /// Input: a file in HCL. All places lie in the text and in order, and a comment before it changes nothing.

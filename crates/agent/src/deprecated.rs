@@ -10,12 +10,12 @@ pub mod json {
 
     /// Formats the value as indented JSON, without a final newline. Panics if it has no form in JSON.
     pub fn to_string_pretty(value: &impl Serialize) -> String {
-        crate::support::json::to_string_pretty(value)
+        serfdom_support::json::to_string_pretty(value)
     }
 
     /// Formats the value as JSON on a single line, without a final newline. Panics if it has no form in JSON.
     pub fn to_string_line(value: &impl Serialize) -> String {
-        crate::support::json::to_string_line(value)
+        serfdom_support::json::to_string_line(value)
     }
 }
 
@@ -29,7 +29,7 @@ pub mod logging {
     ///
     /// The text is not a level. The error is the message for the operator.
     pub fn parse_level(text: &str) -> Result<log::Level, String> {
-        crate::support::logging::parse_level(text)
+        serfdom_support::logging::parse_level(text)
     }
 
     pub mod console {
@@ -37,7 +37,7 @@ pub mod logging {
 
         use std::net::SocketAddr;
 
-        use crate::config::Config;
+        use serfdom_config::Config;
 
         /// Formats the message that the agent runs, with its main settings. `bind` is the actual address for gossip.
         /// `rpc_port` replaces an empty port or port 0 in `rpc_addr`.
@@ -51,22 +51,7 @@ pub mod logging {
 pub mod platform {
     //! Signals on Unix and Windows.
 
-    pub use crate::support::platform::{Signal, SignalKind};
-
-    impl Signal {
-        /// Listens for one kind of signal.
-        ///
-        /// # Errors
-        ///
-        /// Fails if the system rejects the handler.
-        ///
-        /// # Panics
-        ///
-        /// On Unix, panics outside a tokio runtime that has I/O enabled.
-        pub fn listen(kind: SignalKind) -> std::io::Result<Self> {
-            crate::support::platform::listen_for(kind)
-        }
-    }
+    pub use serfdom_support::platform::{Signal, SignalKind};
 }
 
 #[deprecated(
@@ -95,6 +80,6 @@ pub mod text {
 
     /// Returns the candidate that is most similar to a misspelt word, if any is similar enough.
     pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-        crate::support::text::nearest(word, candidates)
+        serfdom_support::text::nearest(word, candidates)
     }
 }

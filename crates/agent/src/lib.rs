@@ -11,24 +11,10 @@
 #![forbid(unsafe_code)]
 
 // The layers, from the lowest. A module imports only from those before it. `.ci/layers` finds cycles.
-mod support;
-
-mod model;
-mod telemetry;
-
-mod checks;
-mod history;
-mod seeds;
-pub mod templates;
-
 pub mod config;
-
-pub mod doctor;
 pub mod remote;
 
-mod core;
-
-mod api;
+mod rpc;
 mod tasks;
 
 mod agent;
@@ -39,16 +25,22 @@ mod deprecated;
 
 pub use agent::error::{LeaveError, ReloadError, StartError};
 pub use agent::{Agent, Reloaded, StopReason};
-pub use api::listen_error::ListenError;
-pub use api::rpc::WARNINGS_SECTION;
-pub use api::rpc::queries::check_query_filters;
 #[allow(deprecated)]
-pub use deprecated::{json, logging, platform, text};
+pub use deprecated::json;
+#[allow(deprecated)]
+pub use deprecated::logging;
+#[allow(deprecated)]
+pub use deprecated::platform;
+#[allow(deprecated)]
+pub use deprecated::text;
 pub use process::run;
-pub use support::exposure::exposure_warning;
+pub use serfdom_agent_core::core::local::error::TagsError;
+pub use serfdom_support::exposure::exposure_warning;
+pub use serfdom_support::listen_error::ListenError;
 pub use tasks::mdns::DiscoveryError;
 
-pub use self::core::local::error::TagsError;
+pub use crate::rpc::WARNINGS_SECTION;
+pub use crate::rpc::queries::check_query_filters;
 
 pub mod catalog {
     //! The members as DNS, templates and service discovery publish them.
@@ -58,9 +50,8 @@ pub mod catalog {
     pub use serfdom_discovery::catalog::{AWAITS_JOIN, RoundTrips};
     pub use serfdom_discovery::names::identifier;
     pub use serfdom_discovery::selector::{InvalidSelector, Selector};
-
-    pub use crate::model::outages::Outages;
-    pub use crate::model::view::{Catalog, Entry};
+    pub use serfdom_templates::outages::Outages;
+    pub use serfdom_templates::view::{Catalog, Entry};
 }
 
 #[doc(hidden)]
@@ -68,38 +59,53 @@ pub mod command_line {
     //! What the program `serf` shares with the agent. Other programs have no use for it.
 
     pub use serfdom::proto::trees::{CollectTree, Tree};
+    pub use serfdom_agent_core::core::data_dir::check_data_dir;
+    pub use serfdom_agent_core::core::rendering::check_templates;
+    pub use serfdom_config::tokens::token_entry;
+    pub use serfdom_support::json::{to_string_line, to_string_pretty};
+    pub use serfdom_support::platform::{SignalKind, listen_for};
+    pub use serfdom_support::shell::export_rpc_addr;
+    pub use serfdom_support::text::nearest;
+    pub use serfdom_templates::reporter::TemplateReporter;
+    pub use serfdom_templates::subscriber::{Subscriber, silence};
 
-    pub use crate::core::data_dir::check_data_dir;
-    pub use crate::core::rendering::check_templates;
-    pub use crate::model::tokens::token_entry;
     pub use crate::process::run_program;
     pub use crate::process::successor::restart_report;
-    pub use crate::remote::subscriber::{Subscriber, silence};
-    pub use crate::remote::template_reporter::TemplateReporter;
-    pub use crate::support::json::{to_string_line, to_string_pretty};
-    pub use crate::support::platform::{SignalKind, listen_for};
-    pub use crate::support::shell::export_rpc_addr;
-    pub use crate::support::text::nearest;
+}
+
+pub mod doctor {
+    //! `serf doctor`: probes peers, and names the faults that keep nodes from forming a cluster.
+
+    pub use serfdom_agent_core::doctor::examine_without_agent;
 }
 
 pub mod events {
     //! Event filters, event handlers, and the JSON form of events.
 
-    pub use crate::model::events::{EventDocument, EventFilter, KINDS, Payload};
-    pub use crate::model::handlers::{EventHandler, EventHandlers, InvalidHandler};
+    pub use serfdom_agent_core::model::events::{EventDocument, Payload};
+    pub use serfdom_config::events::{EventFilter, KINDS};
+    pub use serfdom_config::handlers::{EventHandler, EventHandlers, InvalidHandler};
 }
 
 pub mod members {
     //! Members and their history as JSON, for the command line and the HTTP API.
 
+    pub use serfdom_agent_core::history::document::HistoryDocument;
+    pub use serfdom_agent_core::model::members::{MemberDocument, Protocol, RoundTrip};
     pub use serfdom_client::remote::members::address;
-
-    pub use crate::history::document::HistoryDocument;
-    pub use crate::model::members::{MemberDocument, Protocol, RoundTrip};
 }
 
 pub mod services {
     //! Services and their instances as JSON, for the command line and the HTTP API.
 
     pub use serfdom_client::remote::services::{CheckDocument, InstanceDocument, ServiceDocument};
+}
+
+pub mod templates {
+    //! Templates: files that follow the cluster. The agent and `serf render` each implement [`Cluster`].
+
+    pub use serfdom_templates::{
+        Cluster, Outcome, SharedState, Snapshot, Template, TemplateError, TemplateSettings, enable_workers,
+        follow, update,
+    };
 }

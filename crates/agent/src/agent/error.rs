@@ -1,20 +1,21 @@
 //! The errors of an [`Agent`](super::Agent). Operators and scripts rely on their first line, which has the words of
 //! HashiCorp's agent. A remedy is a line of its own.
 
-use std::io::{self, ErrorKind};
+use std::io;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serfdom::ConfigError;
 use serfdom::transport::BindError;
 use serfdom::trust::TrustError;
+use serfdom_agent_core::core::local::error::TagsError;
+use serfdom_agent_core::core::trust::INVITE_ANEW;
+use serfdom_config::Diagnostic;
+use serfdom_support::hints::for_bind;
+use serfdom_support::listen_error::ListenError;
+use serfdom_support::text::os_error;
 
-use crate::api::listen_error::ListenError;
-use crate::config::Diagnostic;
-use crate::core::local::error::TagsError;
-use crate::core::trust::INVITE_ANEW;
-use crate::support::hints::for_bind;
-use crate::support::text::os_error;
 use crate::tasks::mdns::DiscoveryError;
 
 /// Why an agent has not started. The text is the message for the operator, with a remedy on a second line.

@@ -12,6 +12,17 @@ use std::time::Duration;
 
 use futures_util::future::{OptionFuture, join_all};
 use serfdom::{JoinFailure, Joined, NodeState, Serf};
+use serfdom_agent_core::core::Core;
+use serfdom_agent_core::core::join::join;
+use serfdom_agent_core::core::local::error::TagsError;
+use serfdom_agent_core::core::local::task::LocalTask;
+use serfdom_agent_core::history::History;
+use serfdom_agent_core::telemetry::Collectors;
+use serfdom_config::reload::Plan;
+use serfdom_config::seeds::JoinList;
+use serfdom_config::{Config, Diagnostic, Loaded, RpcAddress, reload};
+use serfdom_dns::DnsServer;
+use serfdom_http::HttpServer;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -19,22 +30,11 @@ use tokio::time::timeout;
 
 use self::error::{LeaveError, ReloadError, StartError};
 use self::restart::{Copies, Inheritance};
-use crate::api::dns::DnsServer;
-use crate::api::http::HttpServer;
-use crate::api::rpc::RpcServer;
-use crate::config::reload::{self, Plan};
-use crate::config::{Config, Diagnostic, Loaded, RpcAddress};
-use crate::core::Core;
-use crate::core::join::join;
-use crate::core::local::error::TagsError;
-use crate::core::local::task::LocalTask;
-use crate::history::History;
-use crate::seeds::JoinList;
+use crate::rpc::RpcServer;
 use crate::tasks::event_handlers::Handlers;
 use crate::tasks::join::{follow_addresses, retry_join};
 use crate::tasks::mdns::Discovery;
 use crate::tasks::templates::TemplateRunner;
-use crate::telemetry::Collectors;
 
 /// Minimum time for a graceful leave. A longer broadcast timeout and the pause after it extend the time.
 const LEAVE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
@@ -45,7 +45,7 @@ const LEAVE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 /// and prints nothing, so one process can run many agents. It logs through the [`log`] crate. `serf monitor` therefore
 /// receives an error from it; [`run`](crate::run) starts an agent with a log of its own.
 ///
-/// Templates are rendered in this process, unless its `main` calls [`enable_workers`](crate::templates::enable_workers).
+/// Templates are rendered in this process, unless its `main` calls [`enable_workers`](serfdom_templates::enable_workers).
 ///
 /// Dropping the handle stops the agent in the background, without a leave.
 ///

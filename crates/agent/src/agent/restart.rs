@@ -13,18 +13,18 @@ use futures_util::future::{OptionFuture, join_all};
 use serde::{Deserialize, Serialize};
 use serfdom::Key;
 use serfdom::transport::KeptUdpTcp;
+use serfdom_agent_core::core::restart::Phase;
+use serfdom_agent_core::history;
+use serfdom_config::Config;
+use serfdom_dns::DnsServer;
+use serfdom_http::HttpServer;
+use serfdom_support::kept_sockets::{KeptSockets, name};
 use socket2::Socket;
 use tokio::time::{sleep, timeout};
 use zeroize::Zeroizing;
 
 use super::{Agent, Servers, Tasks};
-use crate::api::dns::DnsServer;
-use crate::api::http::HttpServer;
-use crate::api::rpc::listener::socket_name;
-use crate::config::Config;
-use crate::core::restart::Phase;
-use crate::history;
-use crate::support::kept_sockets::{KeptSockets, name};
+use crate::rpc::listener::socket_name;
 use crate::tasks::event_handlers::HandledValues;
 
 /// How long peers keep this node in service. A restart usually takes less than a second.

@@ -5,9 +5,8 @@ use std::net::SocketAddr;
 use chrono::Utc;
 use log::Level;
 use serde_json::{Value, json};
-
-use crate::config::Config;
-use crate::support::logging::format::json_line;
+use serfdom_config::Config;
+use serfdom_support::logging::format::json_line;
 
 const TITLE: &str = "Serf agent running!";
 
@@ -75,8 +74,9 @@ fn facts(config: &Config, bind: SocketAddr, rpc_port: Option<u16>) -> Vec<Fact> 
 
 #[cfg(test)]
 mod tests {
+    use serfdom_config::{HostNames, Sources, load};
+
     use super::*;
-    use crate::config::{HostNames, Sources, load};
 
     fn config() -> Config {
         let sources = Sources { flags: vec![("node", "node_name", "n1".into())], ..Sources::default() };

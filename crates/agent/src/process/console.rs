@@ -1,11 +1,11 @@
 //! Messages on standard output besides the log. As text, they begin with an arrow. As JSON, each is an object.
 
-use std::io::{self, IsTerminal};
+use std::io;
+use std::io::IsTerminal;
 
 use log::Level;
-
-use crate::config::{Config, Loaded};
-use crate::support::logging::{format, stdout};
+use serfdom_config::{Config, Loaded};
+use serfdom_support::logging::{format, stdout};
 
 /// Prints `==> text`.
 pub(super) fn print(level: Level, text: impl AsRef<str>) {

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
+use serfdom_support::kept_sockets::KeptSockets;
+use serfdom_support::platform::{Parcel, SignalKind, restart};
 use zeroize::Zeroizing;
 
 use crate::agent::Agent;
 use crate::agent::restart::{Handover, Inheritance, Suspension};
-use crate::support::kept_sockets::KeptSockets;
-use crate::support::platform::{Parcel, SignalKind, restart};
 
 /// An agent takes only the sockets of a parcel with another number.
 const FORMAT: u32 = 1;

@@ -20,6 +20,12 @@ use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use log::Level::{Error, Info};
 use serfdom::JoinFailure;
+use serfdom_agent_core::core::leave::NotHandedOver;
+use serfdom_agent_core::core::restart::Phase;
+use serfdom_config::Sources;
+use serfdom_support::logging::{Log, stdout};
+use serfdom_support::platform;
+use serfdom_support::platform::{Signal, SignalKind, open_files, systemd};
 use tokio::task::yield_now;
 
 use self::handover::{Received, Suspended};
@@ -29,11 +35,6 @@ use self::start::{ProcessError, Signals};
 use self::successor::{Objection, Place};
 use crate::agent::error::LeaveError;
 use crate::agent::{Agent, StopReason};
-use crate::config::Sources;
-use crate::core::leave::NotHandedOver;
-use crate::core::restart::Phase;
-use crate::support::logging::{Log, stdout};
-use crate::support::platform::{self, Signal, SignalKind, open_files, systemd};
 
 /// Exit code after an error, after a signal that ended the agent without a leave, or if shared values may be lost.
 const FAILURE: u8 = 1;

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use serfdom::Status;
 use serfdom::proto::serf::Readiness;
+use serfdom_agent_core::core::Core;
+use serfdom_agent_core::core::readiness::NotReady;
+use serfdom_support::platform::systemd;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-
-use crate::core::Core;
-use crate::core::readiness::NotReady;
-use crate::support::platform::systemd;
 
 /// Longest wait while no peer is alive. A peer that runs answers much sooner, and the first agent of a cluster has none.
 const ALONE_WAIT_MAX: Duration = Duration::from_secs(10);

@@ -5,17 +5,18 @@ use std::future::pending;
 use std::mem;
 
 use log::Level::{Error, Info, Warn};
+use serfdom_agent_core::core::local::error::TagsError;
+use serfdom_agent_core::core::reload::{ReloadFailure, Request};
+use serfdom_config as config;
+use serfdom_config::reload::SignalSettings;
+use serfdom_config::{Config, HostNames, Loaded, Sources};
+use serfdom_support::logging::Log;
+use serfdom_support::platform::systemd;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 
 use super::console;
 use crate::agent::Agent;
 use crate::agent::error::ReloadError;
-use crate::config::reload::SignalSettings;
-use crate::config::{self, Config, HostNames, Loaded, Sources};
-use crate::core::local::error::TagsError;
-use crate::core::reload::{ReloadFailure, Request};
-use crate::support::logging::Log;
-use crate::support::platform::systemd;
 
 pub(super) struct Reloader {
     sources: Sources,

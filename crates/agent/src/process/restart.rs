@@ -1,24 +1,24 @@
 //! `serf restart`: the process checks its successor, and then becomes it. Its process ID and its sockets stay.
 
-use std::env;
 use std::future::pending;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{env, io};
 
 use log::Level::{Error, Info};
+use serfdom_agent_core::core::Core;
+use serfdom_agent_core::core::restart::Phase;
+use serfdom_config as config;
+use serfdom_config::{HostNames, Sources};
+use serfdom_support::logging::stdout;
+use serfdom_support::platform::{process, restart};
+use serfdom_support::text::os_error;
 use tokio::task::spawn_blocking;
 
-use super::console;
 use super::handover::Suspended;
-use super::successor::{self, Objection, Place};
+use super::successor::{Objection, Place};
+use super::{console, successor};
 use crate::agent::Agent;
-use crate::config::{self, HostNames, Sources};
-use crate::core::Core;
-use crate::core::restart::Phase;
-use crate::support::logging::stdout;
-use crate::support::platform::{process, restart};
-use crate::support::text::os_error;
 
 /// The path under which this program was started. A link in it stays, so that an upgrade can switch the link.
 pub(super) fn program_path() -> Option<PathBuf> {

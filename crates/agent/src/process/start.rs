@@ -1,11 +1,20 @@
 //! The start of the process: configuration, log, signals and banner.
 
-use std::io::{self, Write};
+use std::io;
+use std::io::Write;
 use std::pin::pin;
 
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::stream;
+use futures_util::stream::{BoxStream, StreamExt};
 use log::Level::Info;
+use serfdom_agent_core::telemetry::Telemetry;
 use serfdom_client::Address;
+use serfdom_config as config;
+use serfdom_config::{Config, HostNames, Kind, Loaded, RpcAddress, Sources};
+use serfdom_support::logging::syslog::{Syslog, SyslogError};
+use serfdom_support::logging::{Log, format, stdout, syslog};
+use serfdom_support::platform::{Signal, SignalKind, listen_for, reaper, restart};
+use serfdom_support::shell::export_rpc_addr;
 use tokio::task::spawn_blocking;
 
 use super::banner::banner;
@@ -15,12 +24,6 @@ use crate::agent::Agent;
 use crate::agent::error::StartError;
 use crate::agent::restart::Inheritance;
 use crate::agent::starting::{Bound, Starting};
-use crate::config::{self, Config, HostNames, Kind, Loaded, RpcAddress, Sources};
-use crate::support::logging::syslog::{self, Syslog, SyslogError};
-use crate::support::logging::{Log, format, stdout};
-use crate::support::platform::{Signal, SignalKind, listen_for, reaper, restart};
-use crate::support::shell::export_rpc_addr;
-use crate::telemetry::Telemetry;
 
 /// Why the process ends before its agent runs. The text is the message for the operator.
 #[derive(Debug, thiserror::Error)]

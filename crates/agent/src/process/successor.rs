@@ -1,24 +1,25 @@
 //! The check before a restart. The program on disk reads the configuration and reports what it would run with. The running
 //! agent then decides whether that can take its place.
 
-use std::fs::{self, TryLockError::WouldBlock};
-use std::io;
+use std::fs::TryLockError::WouldBlock;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
+use std::{fs, io};
 
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serfdom::Key;
 use serfdom::transport::advertise;
+use serfdom_agent_core::core::data_dir::check_data_dir;
+use serfdom_config as config;
+use serfdom_config::{Config, HostNames, RpcAddress, Sources};
+use serfdom_support::logging::syslog;
+use serfdom_support::logging::syslog::Syslog;
+use serfdom_support::platform::{process, reaper, restart, socket};
+use serfdom_support::text::{lossy, os_error, printable};
 use tokio::time::timeout;
-
-use crate::config::{self, Config, HostNames, RpcAddress, Sources};
-use crate::core::data_dir::check_data_dir;
-use crate::support::logging::syslog::{self, Syslog};
-use crate::support::platform::{process, reaper, restart, socket};
-use crate::support::text::{lossy, os_error, printable};
 
 /// With this variable, `-check-config` prints a [`Report`].
 const CHECK_VARIABLE: &str = "SERFDOM_RESTART_CHECK";

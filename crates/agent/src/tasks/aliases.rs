@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom::proto::serf::Readiness;
+use serfdom_agent_core::core::Core;
 use tokio::time::sleep;
-
-use crate::core::Core;
 
 /// Minimum time between two updates. Each one reads all members.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -4,13 +4,12 @@
 use std::future::pending;
 
 use serfdom::{JoinProgress, Joined, Member, RetryJoin, Serf};
+use serfdom_agent_core::core::join::{log_attempt, log_contacted, log_error, on_one_line, with_hints};
+use serfdom_config::Config;
+use serfdom_config::duration::GoDuration;
+use serfdom_config::seeds::JoinList;
+use serfdom_support::text::{logged_name, printable};
 use tokio::sync::watch;
-
-use crate::config::Config;
-use crate::config::duration::GoDuration;
-use crate::core::join::{log_attempt, log_contacted, log_error, on_one_line, with_hints};
-use crate::seeds::JoinList;
-use crate::support::text::{logged_name, printable};
 
 /// The background joins of an agent with this configuration.
 pub(crate) fn retry_join(serf: &Serf, config: &Config) -> RetryJoin {

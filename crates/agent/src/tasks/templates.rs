@@ -8,16 +8,15 @@ use futures_util::future::join_all;
 use log::Level;
 use serfdom::Serf;
 use serfdom::proto::trees::CollectTree;
+use serfdom_agent_core::core::Core;
+use serfdom_agent_core::core::catalog::LiveCatalog;
+use serfdom_agent_core::core::subscribers::{RecordedCluster, Subscribers};
+use serfdom_agent_core::telemetry::Telemetry;
+use serfdom_templates::failures::{Failures, Renderer, Report};
+use serfdom_templates::{Outcome, Template, TemplateError, TemplateSettings, follow};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-
-use crate::core::Core;
-use crate::core::catalog::LiveCatalog;
-use crate::core::subscribers::{RecordedCluster, Subscribers};
-use crate::telemetry::Telemetry;
-use crate::templates::failures::{Failures, Renderer, Report};
-use crate::templates::{Outcome, Template, TemplateError, TemplateSettings, follow};
 
 const TARGET: &str = "agent.template";
 /// How long an agent that stops waits for updates that have begun. The systemd unit allows 90 s for the whole stop.

@@ -42,7 +42,7 @@ fn page_of_commands_is_current() {
 /// The agent's own tests compare the OpenAPI document with its router.
 #[test]
 fn page_of_routes_is_current() {
-    let document = fs::read(format!("{ROOT}/crates/agent/src/api/http/openapi.json")).expect("the document");
+    let document = fs::read(format!("{ROOT}/crates/http/src/openapi.json")).expect("the document");
     let document: Value = serde_json::from_slice(&document).expect("JSON");
 
     let mut index = ROUTES_INTRODUCTION.to_owned();

@@ -5,14 +5,16 @@ use std::ffi::OsString;
 use serde::Serialize;
 use serde_json::{Value, json};
 use serfdom::{Event, Member, Name};
+use serfdom_agent_core::model::events::EventDocument;
 use serfdom_client::remote::values::Change;
+use serfdom_config::events::VALUES_KIND;
 use serfdom_discovery::names::identifier;
-use serfdom_proto::wire::tags::{self, Tags};
+use serfdom_proto::wire::tags;
+use serfdom_proto::wire::tags::Tags;
+use serfdom_support::platform::process::{environment_text, shell_safe};
+use serfdom_support::text;
 
 use super::values::ValuesEvent;
-use crate::model::events::{EventDocument, VALUES_KIND};
-use crate::support::platform::process::{environment_text, shell_safe};
-use crate::support::text;
 
 /// An event that handlers can receive.
 #[derive(Default)]
@@ -344,7 +346,7 @@ mod tests {
                 "user" => named("user", "SERF_USER_EVENT", "SERF_USER_LTIME"),
                 "query" => named("query", "SERF_QUERY_NAME", "SERF_QUERY_LTIME"),
                 kind => {
-                    let kinds = crate::model::events::KINDS;
+                    let kinds = serfdom_config::events::KINDS;
                     let kind = kinds.into_iter().find(|k| *k == kind).expect("a known kind");
                     HandlerEvent { kind, members: &members, ..HandlerEvent::default() }
                 }

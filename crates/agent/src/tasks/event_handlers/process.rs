@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom_client::remote::queries::{HandlerResult, HandlerStatus};
+use serfdom_support::platform::process::ProcessTree;
+use serfdom_support::shell;
+use serfdom_support::shell::exit_description;
+use serfdom_support::text::{os_error, printable};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{ChildStdin, Command};
 use tokio::time::{sleep, timeout};
-
-use crate::support::platform::process::ProcessTree;
-use crate::support::shell::{self, exit_description};
-use crate::support::text::{os_error, printable};
 
 /// Maximum number of bytes of output in a response and in the log, as in HashiCorp's agent.
 pub(super) const KEPT_MAX: usize = 8192;

@@ -11,15 +11,14 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::Readiness;
 use serfdom::{Closed, Error, Failure, NodeState, Serf, SharedValue};
+use serfdom_agent_core::core::catalog::LiveCatalog;
 use serfdom_client::remote::values::Change;
+use serfdom_config::handlers::EventHandler;
+use serfdom_support::confirmation::Unconfirmed;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::core::catalog::LiveCatalog;
-use crate::model::confirmation::Unconfirmed;
-use crate::model::handlers::EventHandler;
 
 /// A handler that has waited this long for the values logs the reason. A peer usually sends them much sooner.
 const FIRST_WARNING_AFTER: Duration = Duration::from_secs(2);

@@ -18,6 +18,11 @@ use futures_util::future::{join_all, select_all};
 use ipnet::IpNet;
 use serfdom::proto::swim::Backoff;
 use serfdom::{NodeState, Serf, Status};
+use serfdom_agent_core::core::join::{join, on_one_line};
+use serfdom_config::{Config, interface};
+use serfdom_support::logging::log_limiter::LogLimiter;
+use serfdom_support::platform::concerns_one_datagram;
+use serfdom_support::text::os_error;
 use socket2::Domain;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
@@ -25,11 +30,6 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use self::service::Service;
 use self::socket::QuerySocket;
-use crate::config::{Config, interface};
-use crate::core::join::{join, on_one_line};
-use crate::support::logging::log_limiter::LogLimiter;
-use crate::support::platform::concerns_one_datagram;
-use crate::support::text::os_error;
 
 /// Maximum number of members taken from all answers to one question. One is enough, and joining many takes time.
 const FOUND_MAX: usize = 64;

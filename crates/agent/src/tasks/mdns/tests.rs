@@ -9,8 +9,7 @@ use domain::base::{Header, HeaderCounts, Message, MessageBuilder, Name, Rtype};
 use domain::rdata::{A, AllRecordData, Srv};
 use serfdom::{Config as Settings, Event, Events};
 
-use super::service::Found;
-use super::service::service_name;
+use super::service::{Found, service_name};
 use super::*;
 
 /// Answers of HashiCorp's agent 0.9.4 with the name `web.1` on the host `vm`, at 127.0.0.1:7999. Each entry

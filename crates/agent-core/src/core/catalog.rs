@@ -1,0 +1,271 @@
+//! The current catalog of a running agent.
+
+mod follower;
+mod warnings;
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use serfdom::proto::serf::Readiness;
+use serfdom::trust::Right;
+use serfdom::{Condition, Member, Name, Serf};
+use serfdom_client::remote::services::Selection;
+use serfdom_config::Config;
+use serfdom_discovery::catalog::{AWAITS_JOIN, AWAITS_SERVICES, Catalog, RoundTrips};
+use serfdom_discovery::locality::Locality;
+use serfdom_templates::{Cluster, Snapshot, view};
+use tokio::sync::watch;
+use tokio::task::yield_now;
+
+use self::follower::Follower;
+use self::warnings::Warnings;
+use super::trust::admitted;
+use crate::telemetry::Telemetry;
+
+/// Applies the changes of members at the first request after them. An agent that never requests it spends nothing on it.
+pub struct LiveCatalog {
+    serf: Serf,
+    telemetry: Telemetry,
+    serves_dns: bool,
+    locality: watch::Sender<Arc<Locality>>,
+    /// `None` until the first request.
+    follower: Mutex<Option<Follower>>,
+}
+
+/// The members for service discovery at one time.
+pub struct Published {
+    pub members: Vec<Member>,
+    /// The unreachable ones among them.
+    pub unreachable: Vec<(Member, Condition)>,
+}
+
+/// The agent cannot give a full answer yet. The error makes clients keep what they have.
+#[derive(Debug, thiserror::Error)]
+pub enum Incomplete {
+    #[error("{AWAITS_JOIN}")]
+    Members,
+    #[error("{AWAITS_SERVICES}")]
+    Services,
+}
+
+impl Incomplete {
+    /// Fails if the catalog has no selected instance, and that proves nothing.
+    pub fn check_selection(catalog: &Catalog, selection: &Selection) -> Result<(), Self> {
+        let is_unknown = catalog.may_lack_service(selection.name.as_deref(), &selection.tags);
+        if is_unknown { Err(Self::Services) } else { Ok(()) }
+    }
+
+    fn check(reached: Readiness, wanted: Readiness) -> Result<(), Self> {
+        match reached {
+            _ if reached >= wanted => Ok(()),
+            Readiness::Joining | Readiness::Settling => Err(Self::Members),
+            _ => Err(Self::Services),
+        }
+    }
+}
+
+impl LiveCatalog {
+    pub(super) fn new(serf: &Serf, telemetry: &Telemetry, config: &Config) -> Self {
+        Self {
+            serf: serf.clone(),
+            telemetry: telemetry.clone(),
+            serves_dns: config.dns_addr.is_some(),
+            locality: watch::Sender::new(Arc::new(config.locality.clone())),
+            follower: Mutex::default(),
+        }
+    }
+
+    /// Where the agent is, as of the last reload. It builds no catalog.
+    pub fn locality(&self) -> Arc<Locality> {
+        self.locality.borrow().clone()
+    }
+
+    /// Applies the settings of a reload. The site and the zone stay, because the node announces them.
+    pub fn set_failover(&self, reloaded: &Locality) {
+        let current = self.locality();
+        let locality =
+            Locality { site: current.site.clone(), zone: current.zone.clone(), ..reloaded.clone() };
+        if locality == *current {
+            return;
+        }
+
+        let locality = Arc::new(locality);
+        let mut follower = self.follower.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(follower) = follower.as_mut() {
+            follower.set_locality(locality.clone());
+        }
+        self.locality.send_replace(locality);
+    }
+
+    /// The catalog for service discovery, complete or not. While the node is cut off, its silent members count as alive.
+    /// The node runs between the steps of a large change.
+    pub async fn current(&self) -> Arc<Catalog> {
+        loop {
+            match self.step() {
+                Some(catalog) => return catalog,
+                None => yield_now().await,
+            }
+        }
+    }
+
+    /// Like [`Self::current`], but the node waits. Call it only after [`Self::settled`], when few changes are left.
+    pub(crate) fn get(&self) -> Arc<Catalog> {
+        loop {
+            if let Some(catalog) = self.step() {
+                return catalog;
+            }
+        }
+    }
+
+    /// Like [`Self::current`], but it first [waits](Self::wait_for) for the services of all members.
+    pub async fn settled(&self) -> Arc<Catalog> {
+        self.wait_for(Readiness::HasMemberStates).await;
+        self.current().await
+    }
+
+    /// Like [`Self::settled`], but only if the catalog has reached this phase.
+    pub async fn complete(&self, wanted: Readiness) -> Result<Arc<Catalog>, Incomplete> {
+        let catalog = self.settled().await;
+        Incomplete::check(catalog.readiness(), wanted)?;
+        Ok(catalog)
+    }
+
+    /// Like [`Self::settled`], but only if the catalog [serves its services](Catalog::serves_services).
+    pub async fn with_services(&self) -> Result<Arc<Catalog>, Incomplete> {
+        let catalog = self.settled().await;
+        if !catalog.serves_services() {
+            Incomplete::check(catalog.readiness(), Readiness::HasMemberStates)?;
+        }
+        Ok(catalog)
+    }
+
+    /// Fails like [`Self::complete`], but builds no catalog.
+    pub async fn require(&self, wanted: Readiness) -> Result<(), Incomplete> {
+        self.wait_for(wanted).await;
+        Incomplete::check(self.serf.readiness(), wanted)
+    }
+
+    /// The catalog with the statuses of `serf members`, also while the node is cut off.
+    pub fn listed(&self) -> Arc<Catalog> {
+        if self.serf.stats().gauges.cut_off {
+            let members =
+                Vec::from_iter(self.serf.members().iter().filter_map(|it| admitted(&self.serf, it.clone())));
+            Catalog::new(self.serf.name().to_string(), &members, self.awaits_members())
+                .with_locality(self.locality())
+        } else {
+            self.get()
+        }
+    }
+
+    /// Waits for a phase that the node is about to reach. A client then receives a late answer instead of a short list
+    /// or an error. A node that has found no cluster is not about to reach any.
+    pub async fn wait_for(&self, wanted: Readiness) {
+        if (Readiness::Settling..wanted).contains(&self.serf.readiness()) {
+            self.serf.wait_for_readiness(wanted).await;
+        }
+    }
+
+    /// Waits for the first change after this call. Call it before reading the catalog, so that no change is missed.
+    /// The catalog may turn out to be the same. The error means that the node has shut down.
+    pub fn next_change(&self) -> impl Future<Output = Result<(), serfdom::Error>> + Send + use<> {
+        let members = self.with_follower(|follower| follower.updates().next_change());
+        let mut locality = self.locality.subscribe();
+        async move {
+            tokio::select! {
+                result = members => result,
+                Ok(()) = locality.changed() => Ok(()),
+            }
+        }
+    }
+
+    /// Whether the tag `KEY=SERVICE` may put a member among the instances of an announced service. A wildcard for tags
+    /// is not enough, because it would open all services.
+    pub fn may_serve_by_tag(&self, member: &Name, key: &str, service: &str) -> bool {
+        let trust = self.serf.trust();
+        if !trust.is_enforcing() {
+            return true;
+        }
+
+        let Some(Ok(verified)) = trust.member(member) else { return false };
+        let tag = format!("{key}={service}");
+        verified.role.allows(Right::Service, service.as_bytes())
+            || verified.role.patterns().any(|pattern| pattern == (Right::Tag, tag.as_str()))
+    }
+
+    pub fn round_trips(&self) -> RoundTrips {
+        let Some(local) = self.serf.coordinate() else { return RoundTrips::new() };
+        let coordinates = self.serf.coordinates().into_iter();
+        coordinates.map(|(name, coordinate)| (name.to_string(), local.distance_to(&coordinate))).collect()
+    }
+
+    fn step(&self) -> Option<Arc<Catalog>> {
+        self.with_follower(|follower| follower.step(self.serf.readiness(), self.serf.has_partial_view()))
+    }
+
+    fn with_follower<T>(&self, work: impl FnOnce(&mut Follower) -> T) -> T {
+        let start = || {
+            let warnings = Warnings::new(self.telemetry.clone(), self.serves_dns);
+            let mut follower = Follower::new(&self.serf, warnings);
+            follower.set_locality(self.locality());
+            follower
+        };
+        let mut follower = self.follower.lock().unwrap_or_else(PoisonError::into_inner);
+        work(follower.get_or_insert_with(start))
+    }
+
+    /// The members of [`Self::current`].
+    pub fn published_members(&self) -> Published {
+        let listed = self.serf.conditions();
+        let silent = self.serf.silent_members();
+        let is_silent =
+            |member: &Member| silent.binary_search_by(|other| other.name.cmp(&member.name)).is_ok();
+
+        let mut members = Vec::with_capacity(listed.len());
+        let mut unreachable = Vec::new();
+        for (member, condition) in listed.into_iter().filter(|(member, _)| !is_silent(member)) {
+            let Some(member) = admitted(&self.serf, member) else { continue };
+            if condition.is_unreachable {
+                unreachable.push((member.clone(), condition));
+            }
+            members.push(member);
+        }
+
+        members.extend(silent.into_iter().filter_map(|member| admitted(&self.serf, member)));
+        Published { members, unreachable }
+    }
+
+    /// Whether the member list is incomplete, or may be.
+    fn awaits_members(&self) -> bool {
+        self.serf.readiness() < Readiness::HasMembers
+    }
+}
+
+impl Cluster for LiveCatalog {
+    fn catalog(&self) -> Arc<view::Catalog> {
+        Arc::new(view::Catalog::of(&self.get()))
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        Snapshot::of_node(self.get(), self.serf.clone())
+    }
+
+    /// Each outage counts when it begins, and again when it ends. That needs no catalog.
+    fn reachability_changes(&self) -> u64 {
+        let stats = self.serf.stats();
+        let begun = stats.serf.unreachable;
+        let ended = begun.saturating_sub(stats.gauges.unreachable as u64);
+        begun + ended
+    }
+
+    fn awaits_join(&self) -> bool {
+        self.awaits_members()
+    }
+
+    async fn round_trips(&self) -> Result<RoundTrips, String> {
+        Ok(self.round_trips())
+    }
+
+    async fn settled(&self) {
+        self.wait_for(Readiness::HasMemberStates).await;
+        self.current().await;
+    }
+}

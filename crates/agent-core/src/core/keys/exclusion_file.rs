@@ -1,0 +1,122 @@
+//! The file beside the keyring that stores the latest exclusion of members.
+//!
+//! While an exclusion is incomplete, the agent starts with locked keys. A complete one lets the operator repeat a
+//! command whose members are no longer listed. The keyring keeps its format, which HashiCorp's agent reads too.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use serfdom::text::json::describe;
+use serfdom_support::files;
+use serfdom_support::files::FileError;
+use serfdom_support::platform::files::check_directory_access;
+use serfdom_support::text::{logged_name, printable};
+use tokio::task::spawn_blocking;
+
+const SUFFIX: &str = ".exclusion";
+/// The format that this program writes, and the newest that it reads.
+const FORMAT: u32 = 1;
+
+/// A rotation that excludes members.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+pub(super) struct Exclusion {
+    pub(super) excluded: BTreeSet<String>,
+    pub(super) is_complete: bool,
+}
+
+impl Exclusion {
+    /// The flags of `serf keys -rotate` that repeat it.
+    pub(super) fn flags(&self) -> String {
+        let flags = self.excluded.iter().map(|name| format!("-exclude={}", logged_name(name.as_bytes())));
+        Vec::from_iter(flags).join(" ")
+    }
+}
+
+#[derive(Deserialize, Serialize)]
+struct Stored {
+    format: u32,
+    /// `None` only in another format.
+    exclusion: Option<Exclusion>,
+}
+
+/// The file exists, but cannot be used.
+#[derive(Debug)]
+pub struct ReadError {
+    pub path: PathBuf,
+    pub reason: Unusable,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Unusable {
+    #[error(transparent)]
+    File(FileError),
+    #[error("{}", printable(.0))]
+    Json(String),
+    #[error("the file has format {0}, and this version reads format {FORMAT}")]
+    Format(u32),
+    #[error("the field `exclusion` is missing")]
+    NoExclusion,
+}
+
+pub(super) struct ExclusionFile {
+    path: PathBuf,
+    content: Option<Exclusion>,
+}
+
+impl ExclusionFile {
+    /// Reads the file of this keyring. A missing file has no exclusion.
+    pub(super) fn beside(keyring: &Path) -> Result<Self, ReadError> {
+        let mut path = keyring.to_owned();
+        path.as_mut_os_string().push(SUFFIX);
+        serfdom::files::remove_leftovers(&path);
+
+        let content = match files::read_text(&path) {
+            Ok(file) => {
+                if let Some(warning) = file.warning() {
+                    log::warn!(target: "agent", "{}: {warning}", path.display());
+                }
+                decode(&file.text).map(Some)
+            }
+            Err(error) if error.source.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(Unusable::File(error)),
+        };
+        match content {
+            Ok(content) => Ok(Self { path, content }),
+            Err(reason) => Err(ReadError { path, reason }),
+        }
+    }
+
+    pub(super) fn content(&self) -> Option<&Exclusion> {
+        self.content.as_ref()
+    }
+
+    /// Checks that the agent can replace this file and the keyring. Under systemd, `/etc` is read-only.
+    pub(super) fn check_access(&self) -> Result<(), FileError> {
+        let directory = files::directory_of(&self.path);
+        check_directory_access(directory).map_err(FileError::of("write to", directory))
+    }
+
+    pub(super) async fn store(&mut self, exclusion: Exclusion) -> Result<(), FileError> {
+        let stored = Stored { format: FORMAT, exclusion: Some(exclusion) };
+        let text = serde_json::to_string_pretty(&stored).expect("all keys are strings") + "\n";
+
+        // On a blocking thread, so that a slow disk does not stop the node.
+        let path = self.path.clone();
+        let written = spawn_blocking(move || serfdom::files::replace(&path, text.as_bytes())).await;
+        written.unwrap_or_else(|error| Err(error.into())).map_err(FileError::of("write", &self.path))?;
+
+        self.content = stored.exclusion;
+        Ok(())
+    }
+}
+
+fn decode(text: &str) -> Result<Exclusion, Unusable> {
+    let stored: Stored =
+        serde_json::from_str(text).map_err(|error| Unusable::Json(describe(text, &error)))?;
+    if stored.format != FORMAT {
+        return Err(Unusable::Format(stored.format));
+    }
+    stored.exclusion.ok_or(Unusable::NoExclusion)
+}

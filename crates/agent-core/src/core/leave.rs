@@ -1,0 +1,90 @@
+//! The end of the local node: it hands its shared values over, and may then leave its cluster.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use serfdom::{Error, Failure, StateError};
+use tokio::sync::OnceCell;
+
+use super::Core;
+
+/// No member that stays has confirmed the values of this node.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub enum NotHandedOver {
+    #[error(
+        "shared values may be lost, because no other member has confirmed them: compare `serf kv export` on \
+         another member with your last writes, and repeat those that are missing"
+    )]
+    Lost,
+    #[error(
+        "shared values may be lost, because no other member has confirmed them: keep the data directory, and \
+         start the agent again to pass them on"
+    )]
+    OnlyOnDisk,
+}
+
+/// Why a client's leave has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum LeaveFailure {
+    #[error(transparent)]
+    Node(#[from] Error),
+    #[error("the agent stops, but {0}")]
+    Values(#[from] NotHandedOver),
+}
+
+/// The one hand-over of a node. A client, a signal and the shutdown may all request it.
+#[derive(Default)]
+pub(super) struct ValueHandOver {
+    has_begun: AtomicBool,
+    result: OnceCell<Result<(), NotHandedOver>>,
+}
+
+impl Core {
+    /// Rejects further writes of values, and waits up to 20 s until a peer has all values. It logs a failure once.
+    pub async fn hand_over(&self) -> Result<(), NotHandedOver> {
+        self.hand_over.has_begun.store(true, Relaxed);
+        *self.hand_over.result.get_or_init(|| self.attempt_hand_over()).await
+    }
+
+    async fn attempt_hand_over(&self) -> Result<(), NotHandedOver> {
+        // Peers refuse these values, and stop reporting them once this node has left.
+        if let count @ 1.. = self.serf.values().status().retained {
+            log::warn!(
+                target: "agent",
+                "stopping with retained values, which other members may lack; to keep them, start the agent again \
+                 and run `serf trust adopt NODE` on an admin: count={count}"
+            );
+        }
+
+        // A node that has shut down by itself has nothing left to try.
+        let result = self.serf.hand_over().await;
+        if !matches!(result, Err(Error::Failed(Failure::State(StateError::NotHandedOver)))) {
+            return Ok(());
+        }
+
+        let error = if self.data_dir.is_some() { NotHandedOver::OnlyOnDisk } else { NotHandedOver::Lost };
+        log::error!(target: "agent", "{error}");
+        Err(error)
+    }
+
+    /// Whether a leave or a shutdown has begun.
+    pub fn is_stopping(&self) -> bool {
+        self.hand_over.has_begun.load(Relaxed)
+    }
+
+    /// Hands the values over, and leaves the cluster even if that fails. The agent runs on until [`Self::request_stop`].
+    pub(crate) async fn hand_over_and_leave(&self) -> Result<(), LeaveFailure> {
+        let handed_over = self.hand_over().await;
+        let left = self.leave().await;
+
+        // Lost values matter more than a leave that has not spread.
+        handed_over?;
+        Ok(left?)
+    }
+
+    /// Makes the local node leave its cluster. Call [`Self::hand_over`] first.
+    pub async fn leave(&self) -> Result<(), Error> {
+        log::info!(target: "agent", "requesting graceful leave from Serf");
+        self.serf.leave().await
+    }
+}

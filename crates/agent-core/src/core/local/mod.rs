@@ -1,0 +1,22 @@
+//! Runs the [state of the local node](serfdom_discovery::local) with real checks, files and time.
+//!
+//! | module | job |
+//! |---|---|
+//! | `handle` | `LocalNode`: the calls of clients and of the agent |
+//! | `task` | makes the attempts of checks, writes, and waits for deadlines |
+//! | `shared` | `Local` behind a mutex, so that clients read it without a wait |
+//! | `files` | reads and writes the files |
+//! | `service_files` | `services.json` and its log |
+//! | `unused` | renames a damaged or copied file |
+//! | `stored` | the formats of `services.json` and its log |
+
+pub mod error;
+mod files;
+pub(crate) mod handle;
+pub(crate) mod service_files;
+mod shared;
+mod stored;
+pub mod task;
+#[cfg(test)]
+mod testing;
+mod unused;

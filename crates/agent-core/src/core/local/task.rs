@@ -1,0 +1,238 @@
+//! Does the work that `Local` returns. The task sleeps without a timer while there is none.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use serfdom::{NodeState, Serf, Tags};
+use serfdom_checks::repeat;
+use serfdom_config::Config;
+use serfdom_discovery::check::Check;
+use serfdom_discovery::local::actions::{Action, CheckKey, Target, Write, WriteError};
+use serfdom_discovery::local::handover::HandedLocal;
+use serfdom_discovery::local::state::{Local, Restored};
+use serfdom_discovery::local::tags::LocalTags;
+use serfdom_discovery::service::announcement::Records;
+use serfdom_discovery::service::placement::{PartChange, place};
+use serfdom_discovery::tags::fit;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use super::error::{NoRoomForDrain, ReadError};
+use super::files::Files;
+use super::handle::LocalNode;
+use super::shared::{Shared, Work};
+use super::unused::UnusedFile;
+use crate::history::History;
+use crate::telemetry::Telemetry;
+
+/// The time between the starts of two checks. Thousands of them would otherwise connect at once, in each interval.
+const START_PAUSE: Duration = Duration::from_millis(1);
+
+/// The first step of a start: the tags and the drain of the last run.
+pub struct RestoredTags {
+    files: Files,
+    tags: LocalTags,
+    unused: Vec<UnusedFile>,
+}
+
+/// The second step: the checks run, but the node does not. Nothing is written. Dropping this stops the checks.
+pub struct StartingNode {
+    worker: Worker,
+    unused: Vec<UnusedFile>,
+    /// False after a handover, which has the results.
+    awaits_results: bool,
+}
+
+/// The task of a node that runs. Dropping this stops it, and the checks.
+pub struct LocalTask {
+    node: LocalNode,
+    _task: JoinSet<()>,
+}
+
+struct Worker {
+    shared: Arc<Shared>,
+    files: Arc<Files>,
+    /// The task of each check that makes attempts.
+    attempts: BTreeMap<CheckKey, JoinSet<()>>,
+    /// The earliest time for the first attempt of the next check.
+    next_start: Instant,
+}
+
+impl RestoredTags {
+    pub fn read(config: &Config) -> Result<Self, NoRoomForDrain> {
+        let files = Files::of(config);
+        let mut unused = Vec::new();
+        let tags = files.read_tags(config, &mut unused)?;
+        Ok(Self { files, tags, unused })
+    }
+
+    /// Starts the checks of the node, of the configured services, and of those that the last run has stored or handed over.
+    pub fn start_checks(
+        self,
+        config: &Config,
+        handover: Option<HandedLocal>,
+        telemetry: Telemetry,
+        history: History,
+    ) -> Result<StartingNode, ReadError> {
+        let Self { mut files, tags, mut unused } = self;
+        let awaits_results = handover.is_none();
+        let stored = files.read_services(&mut unused)?;
+        let restored =
+            Restored { files: files.targets(), tags, stored, report_age: files.read_report_age(), handover };
+
+        let shared = Arc::new(Shared::new(config, restored, telemetry, history));
+        let mut worker =
+            Worker { shared, files: Arc::new(files), attempts: BTreeMap::new(), next_start: Instant::now() };
+        for action in worker.shared.poll().actions {
+            // A starting node has no other work.
+            if let Action::StartCheck(key, check) = action {
+                let due = worker.shared.next_attempt(&key);
+                worker.start_check(key, check, due);
+            }
+        }
+        Ok(StartingNode { worker, unused, awaits_results })
+    }
+}
+
+impl StartingNode {
+    /// Whether a check makes attempts, so that [`Self::first_results`] may take time.
+    pub fn has_attempts(&self) -> bool {
+        self.awaits_results && !self.worker.attempts.is_empty()
+    }
+
+    /// Waits until no check fails only for lack of a result. After a handover, it returns at once.
+    pub async fn first_results(&self) {
+        if self.awaits_results {
+            self.worker.shared.first_results().await;
+        }
+    }
+
+    /// The checks that fail only for lack of a result. Those of services are named `ID/NAME`.
+    pub fn pending(&self) -> Vec<String> {
+        self.worker.shared.read(|local| local.pending().collect())
+    }
+
+    /// The tags with which the node must start.
+    pub fn first_tags(&self) -> Tags {
+        self.worker.shared.change(|local, _| local.first_tags())
+    }
+
+    /// The member state with which the node must start, as changes of an empty one.
+    pub fn first_member_state(&self) -> Vec<PartChange> {
+        self.worker.shared.read(Local::first_member_state)
+    }
+
+    /// Announces the services on a node that has just started.
+    pub async fn attach(self, serf: &Serf) -> LocalTask {
+        let Self { worker, unused, .. } = self;
+        for file in unused {
+            file.set_aside(serf.has_locked_data_dir());
+        }
+        worker.shared.change(Local::attach);
+
+        let (has_stopped_checks, receiver) = watch::channel(false);
+        let files = worker.files.clone();
+        let node = LocalNode::new(worker.shared.clone(), files.clone(), serf.clone(), receiver);
+        let mut task = JoinSet::new();
+        task.spawn(worker.run(serf.clone(), has_stopped_checks));
+
+        // The node may be joining already, so its services do not wait for the disk.
+        node.announced().await;
+        if serf.has_locked_data_dir() {
+            files.merge_services().await;
+        }
+        LocalTask { node, _task: task }
+    }
+}
+
+impl LocalTask {
+    pub fn node(&self) -> &LocalNode {
+        &self.node
+    }
+}
+
+impl Worker {
+    async fn run(mut self, serf: Serf, has_stopped_checks: watch::Sender<bool>) {
+        let mut writes = FuturesUnordered::new();
+        loop {
+            let Work { actions, deadline } = self.shared.poll();
+            for action in actions {
+                match action {
+                    Action::StartCheck(key, check) => self.start_check(key, check, None),
+                    Action::StopCheck(key) => _ = self.attempts.remove(&key),
+                    Action::StopAllChecks => {
+                        self.stop_all_checks().await;
+                        has_stopped_checks.send_replace(true);
+                    }
+                    Action::Write(content) => writes.push(write(content, self.files.clone(), &serf)),
+                }
+            }
+
+            tokio::select! {
+                () = self.shared.changed() => {}
+                Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
+                Some((target, result)) = writes.next() => {
+                    // A write that fails because the node has left needs no warning and no repetition.
+                    if serf.state() != NodeState::Alive {
+                        self.shared.change(|local, now| local.stop(now));
+                    }
+                    self.shared.change(|local, now| local.end_write(target, &result, now));
+                    if matches!(target, Target::MemberState | Target::Tags) {
+                        self.shared.announcements.send_replace(());
+                    }
+                }
+            }
+        }
+    }
+
+    /// `due` is the time of the first attempt, for a check that continues the interval of the last agent.
+    fn start_check(&mut self, key: CheckKey, check: Box<Check>, due: Option<Instant>) {
+        let earliest = self.next_start.max(Instant::now());
+        self.next_start = earliest + START_PAUSE;
+        let start = due.map_or(earliest, |due| due.max(earliest));
+
+        let mut task = JoinSet::new();
+        task.spawn(make_attempts(self.shared.clone(), key.clone(), check, start));
+        self.attempts.insert(key, task);
+    }
+
+    /// Returns when the commands of the checks are killed.
+    async fn stop_all_checks(&mut self) {
+        self.attempts.values_mut().for_each(JoinSet::abort_all);
+        for mut task in mem::take(&mut self.attempts).into_values() {
+            task.shutdown().await;
+        }
+    }
+}
+
+async fn make_attempts(shared: Arc<Shared>, key: CheckKey, check: Box<Check>, start: Instant) {
+    sleep_until(start).await;
+    repeat(&check, |outcome| shared.change(|local, now| local.record_attempt(&key, &check, outcome, now)))
+        .await;
+}
+
+async fn write(content: Write, files: Arc<Files>, serf: &Serf) -> (Target, Result<(), WriteError>) {
+    let target = content.target();
+    let not_announced = |error: serfdom::Error| WriteError::Node(Arc::new(error));
+    let result = match content {
+        Write::ServicesFile(stored) => files.write_services(stored).await,
+        Write::TagsFile(tags) => files.write_tags(tags).await,
+        Write::DrainFile(is_drained) => files.write_drain(is_drained).await,
+        Write::LastReportFile => files.write_last_report().await,
+        Write::MemberState(records) => announce(&records, serf).await.map_err(not_announced),
+        // Only checks that a reload has removed can exceed the room. The removal of their names announces all tags.
+        Write::Tags(tags) if !fit(&tags) => Ok(()),
+        Write::Tags(tags) => serf.set_tags(tags).await.map_err(not_announced),
+    };
+    (target, result)
+}
+
+async fn announce(records: &Records, serf: &Serf) -> Result<(), serfdom::Error> {
+    let changes = place(&serf.member_states().local(), records);
+    if changes.is_empty() { Ok(()) } else { serf.member_states().update_parts(changes).await }
+}

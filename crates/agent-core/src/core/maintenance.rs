@@ -1,0 +1,353 @@
+//! Drains, weights and restarts of any member. The agent executes those of its own node, and passes the others on.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serfdom::proto::serf::{Failure, Readiness};
+use serfdom::proto::trees::CollectTree;
+use serfdom::{Name, RequestError, Status, Tags};
+use serfdom_client::remote::maintenance::{
+    AgentStatus, AppliedWeight, ErrorKind, MaintenanceError, REASON_MAX,
+};
+use serfdom_client::remote::wire::{
+    DRAIN_TIMEOUT, MemberDrain, MemberWeight, RESTART_TIMEOUT, RestartRequest, STATUS_TIMEOUT, UNKNOWN_CALL,
+    name,
+};
+use serfdom_discovery::check::service::public_reason;
+use serfdom_discovery::health::{DRAINED_TAG, is_drained};
+use serfdom_discovery::local::error::RegistryError;
+use serfdom_discovery::local::replies::Changed;
+use serfdom_discovery::service::announcement::DRAIN_REASON_MAX;
+use serfdom_support::text::{logged_name, lossy};
+
+use super::local::error::TagsError;
+use super::local::handle::LocalNode;
+use super::peers::PeerError;
+use super::restart::RestartError;
+use super::{Core, peers};
+
+type Result<T> = std::result::Result<T, MaintenanceError>;
+
+/// The calls of clients. `member` is `None` for this node.
+impl Core {
+    pub(crate) async fn member_status(&self, member: Option<&str>) -> Result<AgentStatus> {
+        match self.other_member(member) {
+            Some(member) => self.pass_on(&member, name::MAINTENANCE_STATUS, &(), STATUS_TIMEOUT).await,
+            None => Ok(self.agent_status()),
+        }
+    }
+
+    pub(crate) async fn restart_member(&self, member: Option<&str>, request: &RestartRequest) -> Result<()> {
+        match self.other_member(member) {
+            Some(member) => self.pass_on(&member, name::MAINTENANCE_RESTART, request, RESTART_TIMEOUT).await,
+            None => self.restart_own_run(request, "this machine").await,
+        }
+    }
+
+    /// Returns a warning if a restart undoes the change. `local` is this node with the rights of the client.
+    pub(crate) async fn drain_member(
+        &self,
+        local: &LocalNode,
+        member: Option<&str>,
+        drain: &MemberDrain,
+    ) -> Result<Option<String>> {
+        validate_reason(&drain.reason)?;
+
+        match self.other_member(member) {
+            Some(member) => self.pass_on(&member, name::MAINTENANCE_DRAIN, drain, DRAIN_TIMEOUT).await,
+            None => self.apply_drain(local, drain, &drain.reason).await,
+        }
+    }
+
+    /// `local` is this node with the rights of the client.
+    pub(crate) async fn set_member_weight(
+        &self,
+        local: &LocalNode,
+        member: Option<&str>,
+        change: &MemberWeight,
+    ) -> Result<AppliedWeight> {
+        match self.other_member(member) {
+            Some(member) => self.pass_on(&member, name::MAINTENANCE_WEIGHT, change, DRAIN_TIMEOUT).await,
+            None => self.apply_weight(local, change).await,
+        }
+    }
+
+    /// The versions of Serfdom that the members announce, by name.
+    pub(crate) fn member_versions(&self) -> BTreeMap<String, String> {
+        let members = self.members();
+        members.iter().filter_map(|it| Some((lossy(it.name.as_bytes()), it.agent_version()?))).collect_tree()
+    }
+
+    fn other_member(&self, member: Option<&str>) -> Option<Name> {
+        member.map(Name::from).filter(|member| member != self.name())
+    }
+
+    async fn pass_on<T: DeserializeOwned>(
+        &self,
+        member: &Name,
+        call: &str,
+        body: &impl Serialize,
+        timeout: Duration,
+    ) -> Result<T> {
+        if self.serf.member(member.clone()).is_none() {
+            let complete = self.catalog().require(Readiness::HasMembers).await;
+            complete.map_err(|error| MaintenanceError::new(ErrorKind::Unanswered, error))?;
+        }
+
+        match self.serf.member(member.clone()) {
+            None => return Err(unknown_member(member)),
+            Some(listed) if listed.status != Status::Alive => return Err(gone(member)),
+            // A program with the library would take the call for a request of its own.
+            Some(listed) if !listed.accepts_calls() => return Err(unsupported(member)),
+            Some(_) => {}
+        }
+
+        let response = peers::call::<Result<T>>(&self.serf, member, call, body, timeout).await;
+        response.map_err(|error| peer_error(member, &error))?
+    }
+}
+
+/// The calls of other agents, and their effect on this one.
+impl Core {
+    pub(crate) fn agent_status(&self) -> AgentStatus {
+        let mut status = AgentStatus::default();
+        status.run_id = self.run_id();
+        status.version = env!("CARGO_PKG_VERSION").to_owned();
+        status.not_ready = self.check_ready().err().map(|reason| reason.to_string());
+        status.is_restarting = self.restarts().is_under_way();
+        status.restart_failure = self.restarts().failure();
+        status
+    }
+
+    pub(crate) async fn restart_for_peer(&self, sender: &Name, request: &RestartRequest) -> Result<()> {
+        self.require_remote_maintenance()?;
+        self.restart_own_run(request, &logged_name(sender.as_bytes())).await
+    }
+
+    pub(crate) async fn drain_for_peer(&self, sender: &Name, drain: &MemberDrain) -> Result<Option<String>> {
+        self.require_remote_maintenance()?;
+        validate_reason(&drain.reason)?;
+
+        let sender = logged_name(sender.as_bytes());
+        let warning = self.apply_drain(self.local(), drain, &with_sender(&drain.reason, &sender)).await?;
+        log::info!(target: "agent", "a member has changed a drain: from={sender} drained={}", drain.drained);
+        Ok(warning)
+    }
+
+    pub(crate) async fn set_weight_for_peer(
+        &self,
+        sender: &Name,
+        change: &MemberWeight,
+    ) -> Result<AppliedWeight> {
+        self.require_remote_maintenance()?;
+
+        let applied = self.apply_weight(self.local(), change).await?;
+        let [sender, id] = [sender.as_bytes(), change.service.as_bytes()].map(logged_name);
+        log::info!(target: "agent", "a member has changed a weight: from={sender} service={id} weight={}", applied.weight);
+        Ok(applied)
+    }
+
+    /// For a reload.
+    pub fn set_remote_maintenance_disabled(&self, is_disabled: bool) {
+        self.is_remote_maintenance_disabled.send_replace(is_disabled);
+    }
+
+    fn require_remote_maintenance(&self) -> Result<()> {
+        if !*self.is_remote_maintenance_disabled.borrow() {
+            return Ok(());
+        }
+
+        let message = format!(
+            "the member '{}' has the setting 'disable_remote_maintenance'; run the command on its machine",
+            logged_name(self.name().as_bytes())
+        );
+        Err(MaintenanceError::new(ErrorKind::Disabled, message))
+    }
+
+    async fn restart_own_run(&self, request: &RestartRequest, by: &str) -> Result<()> {
+        // The caller has repeated a call whose response was lost.
+        if request.run_id != self.run_id() {
+            return Ok(());
+        }
+
+        self.restarts().request(by).await.map_err(|error| match error {
+            RestartError::Unsupported => MaintenanceError::new(ErrorKind::Unsupported, error),
+            _ => MaintenanceError::new(ErrorKind::Rejected, error),
+        })
+    }
+
+    async fn apply_weight(&self, local: &LocalNode, change: &MemberWeight) -> Result<AppliedWeight> {
+        let id = &change.service;
+        let failure = |error| service_error(self.name(), &error);
+
+        let mut applied = AppliedWeight::default();
+        applied.warning = local.set_weight(id, change.weight).await.map_err(failure)?;
+        let service = local.service(id).ok_or_else(|| failure(RegistryError::Unknown(id.clone())))?;
+        applied.weight = service.listed_weight();
+        Ok(applied)
+    }
+
+    /// A drain without a text keeps the current reason. `reason` applies in all other cases.
+    async fn apply_drain(
+        &self,
+        local: &LocalNode,
+        drain: &MemberDrain,
+        reason: &str,
+    ) -> Result<Option<String>> {
+        let kept = if drain.reason.trim().is_empty() { self.current_reason(drain) } else { String::new() };
+        let reason = if kept.is_empty() { reason } else { kept.as_str() };
+
+        if let Some(id) = &drain.service {
+            let changed = local.set_drain(id, drain.drained, reason).await;
+            return changed.map_err(|error| service_error(self.name(), &error));
+        }
+
+        let changed = if drain.drained {
+            local.drain_node(reason).await
+        } else {
+            local.change_tags(&[DRAINED_TAG.to_owned()], Tags::new()).await
+        };
+        match changed {
+            Ok(Changed::Drain { warning }) => Ok(warning),
+            Ok(Changed::OtherTags) => Ok(None),
+            Err(error) => Err(tags_error(&error)),
+        }
+    }
+
+    /// The reason that the node or the service of a drain has now. Empty if it is not drained.
+    fn current_reason(&self, drain: &MemberDrain) -> String {
+        if let Some(id) = &drain.service {
+            return self.local().drain_reason_of(id);
+        }
+
+        // A reload can end a drain, and leave its reason.
+        if self.serf.member(self.name().clone()).is_some_and(|member| is_drained(&member)) {
+            self.local().announcement().drain_reason
+        } else {
+            String::new()
+        }
+    }
+}
+
+fn validate_reason(reason: &str) -> Result<()> {
+    if reason.len() <= REASON_MAX {
+        return Ok(());
+    }
+
+    let message = format!("the reason has {} bytes; shorten it to {REASON_MAX}", reason.len());
+    Err(MaintenanceError::new(ErrorKind::Invalid, message))
+}
+
+/// The reason that a remote drain stores. A text that escapes have made too long is cut, so that the sender stays.
+fn with_sender(text: &str, sender: &str) -> String {
+    let sender = format!(" (from {sender})");
+    let text = public_reason(text);
+
+    let end = text.floor_char_boundary(DRAIN_REASON_MAX.saturating_sub(sender.len()));
+    public_reason(&format!("{}{sender}", &text[..end]))
+}
+
+fn unknown_member(member: &Name) -> MaintenanceError {
+    let member = logged_name(member.as_bytes());
+    let message = format!("there is no member '{member}'; `serf members` lists the names");
+    MaintenanceError::new(ErrorKind::NotFound, message)
+}
+
+fn gone(member: &Name) -> MaintenanceError {
+    let message = format!("the member '{}' has failed or left", logged_name(member.as_bytes()));
+    MaintenanceError::new(ErrorKind::Gone, message)
+}
+
+fn unsupported(member: &Name) -> MaintenanceError {
+    let message = format!(
+        "the member '{}' runs HashiCorp's Serf, an earlier Serfdom or an embedded node; upgrade it, or drain or \
+         restart it on its machine",
+        logged_name(member.as_bytes())
+    );
+    MaintenanceError::new(ErrorKind::Unsupported, message)
+}
+
+fn peer_error(member: &Name, error: &PeerError) -> MaintenanceError {
+    let cause = match error {
+        PeerError::Node(serfdom::Error::Failed(Failure::Request(cause))) => match cause {
+            RequestError::Unsupported(_) => return unsupported(member),
+            RequestError::Rejected(reason) if reason.starts_with(UNKNOWN_CALL) => return unsupported(member),
+            RequestError::NoMember(_) => return gone(member),
+            _ => cause.to_string(),
+        },
+        _ => error.to_string(),
+    };
+
+    let message = format!("no result from '{}': {cause}", logged_name(member.as_bytes()));
+    MaintenanceError::new(ErrorKind::Unanswered, message)
+}
+
+fn service_error(member: &Name, error: &RegistryError) -> MaintenanceError {
+    match error {
+        RegistryError::Unknown(id) => {
+            let [member, id] = [member.as_bytes(), id.as_bytes()].map(logged_name);
+            let message = format!("the member '{member}' has no service with the ID '{id}'");
+            MaintenanceError::new(ErrorKind::NotFound, message)
+        }
+        RegistryError::Refused(_) => MaintenanceError::new(ErrorKind::Disabled, error),
+        RegistryError::ShuttingDown | RegistryError::NotAnnounced(_) => {
+            MaintenanceError::new(ErrorKind::Unanswered, error)
+        }
+        _ => MaintenanceError::new(ErrorKind::Rejected, error),
+    }
+}
+
+fn tags_error(error: &TagsError) -> MaintenanceError {
+    let kind = match error {
+        TagsError::TooLong
+        | TagsError::NoRoomForChecks
+        | TagsError::NoRoomForServices
+        | TagsError::FromSetting(_) => ErrorKind::Invalid,
+        TagsError::NotSaved(_) => ErrorKind::NotSaved,
+        TagsError::ShuttingDown | TagsError::NotAnnounced(_) => ErrorKind::Unanswered,
+    };
+    MaintenanceError::new(kind, error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_reason_always_ends_with_the_sender() {
+        assert_eq!(with_sender("new disk", "a"), "new disk (from a)");
+        assert_eq!(with_sender(" ", "a"), "(from a)");
+
+        let stored = with_sender(&"\x1b".repeat(REASON_MAX), "a");
+        assert!(stored.ends_with(" (from a)") && !stored.contains('\x1b'), "{stored}");
+    }
+
+    #[test]
+    fn stored_reason_is_cut_only_at_its_limit_and_between_characters() {
+        let (text, sender) = ("x".repeat(REASON_MAX), "s".repeat(127));
+        assert_eq!(with_sender(&text, &sender), format!("{text} (from {sender})"));
+
+        // Each pair takes 6 bytes with its escape. The limit falls into an `é`.
+        let stored = with_sender(&"\x1bé".repeat(66), &sender);
+        assert_eq!(stored.len(), DRAIN_REASON_MAX - 1);
+        assert!(stored.ends_with(&format!("\\x1b (from {sender})")), "{stored}");
+
+        assert!(with_sender("", &"s".repeat(DRAIN_REASON_MAX)).len() <= DRAIN_REASON_MAX);
+    }
+
+    #[test]
+    fn agent_without_the_call_is_unsupported() {
+        let kind = |reason: &str| {
+            let rejected = Failure::Request(RequestError::Rejected(reason.to_owned()));
+            peer_error(&Name::from("b"), &PeerError::Node(serfdom::Error::Failed(rejected))).kind
+        };
+
+        assert_eq!(
+            kind("this agent does not have the call 'maintenance-drain'; upgrade it"),
+            ErrorKind::Unsupported
+        );
+        assert_eq!(kind("too many requests"), ErrorKind::Unanswered);
+    }
+}

@@ -1,0 +1,88 @@
+//! The templates that clients can request by name, and the check of all templates for `serf agent -check-config`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serfdom::proto::serf::Readiness;
+use serfdom::proto::trees::CollectTree;
+use serfdom_config::{Kind, Loaded};
+use serfdom_support::platform::user::User;
+use serfdom_support::text::quote;
+use serfdom_templates::{Template, TemplateError, access_problem};
+use tokio::sync::{Mutex, watch};
+use tokio::task::JoinError;
+
+use super::catalog::{Incomplete, LiveCatalog};
+
+/// Why a client receives no text.
+#[derive(Debug, thiserror::Error)]
+pub enum RenderError {
+    #[error("no template has the name {}; set 'name' in 'templates'", quote(.0.as_bytes()))]
+    UnknownName(String),
+    #[error(transparent)]
+    Incomplete(#[from] Incomplete),
+    #[error(transparent)]
+    Template(#[from] TemplateError),
+    #[error(transparent)]
+    Interrupted(#[from] JoinError),
+}
+
+pub(super) struct NamedTemplates {
+    by_name: watch::Sender<BTreeMap<String, Template>>,
+    /// Held while a template is rendered, so that clients cannot multiply the memory that it takes.
+    rendering: Arc<Mutex<()>>,
+}
+
+impl NamedTemplates {
+    pub(super) fn new(templates: &[Template]) -> Self {
+        Self { by_name: watch::Sender::new(by_name(templates)), rendering: Arc::default() }
+    }
+
+    pub(super) fn replace(&self, templates: &[Template]) {
+        self.by_name.send_replace(by_name(templates));
+    }
+
+    pub(super) async fn render(&self, name: &str, catalog: &Arc<LiveCatalog>) -> Result<String, RenderError> {
+        let template = self.by_name.borrow().get(name).cloned();
+        let template = template.ok_or_else(|| RenderError::UnknownName(name.to_owned()))?;
+        if template.may_use_values() {
+            catalog.wait_for(Readiness::HasState).await;
+        }
+        let wanted =
+            if template.may_use_services() { Readiness::HasMemberStates } else { Readiness::HasMembers };
+        catalog.complete(wanted).await?;
+
+        // A rendering cannot be cancelled. The task keeps the lock even if the client disconnects.
+        let guard = self.rendering.clone().lock_owned().await;
+        let catalog = catalog.clone();
+        let task = tokio::spawn(async move {
+            let _guard = guard;
+            template.render(&*catalog).await
+        });
+
+        let rendered = task.await?;
+        Ok(rendered?)
+    }
+}
+
+fn by_name(templates: &[Template]) -> BTreeMap<String, Template> {
+    let named = templates.iter().filter(|template| !template.settings.name.is_empty());
+    named.map(|template| (template.settings.name.clone(), template.clone())).collect_tree()
+}
+
+/// Adds a warning for each template that the agent will not be able to read or write. An error would keep the node out
+/// of its cluster, because the systemd unit runs this check before each start.
+pub fn check_templates(loaded: &mut Loaded) {
+    let templates = loaded.config.settings.templates.clone();
+    if templates.is_empty() {
+        return;
+    }
+
+    // Operators run the check as root, and the agent as the user that owns its data.
+    let user = loaded.config.node.data_dir.as_deref().map(User::owner_of).unwrap_or_default();
+    for (index, template) in templates.iter().enumerate() {
+        if let Some(problem) = access_problem(template, &user) {
+            loaded.report(Kind::Warning, &format!("templates[{index}]"), problem, "");
+        }
+    }
+}

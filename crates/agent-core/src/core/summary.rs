@@ -1,0 +1,97 @@
+//! What a client that follows the cluster polls: whether the agent's view is whole, and whether it has changed.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::mem::discriminant;
+
+use serde::Serialize;
+use serfdom::Serf;
+use serfdom::proto::serf::Readiness;
+use serfdom_templates::failures::Step;
+use utoipa::ToSchema;
+
+use super::Core;
+
+/// The state of the agent's view of its cluster.
+#[derive(Serialize, ToSchema)]
+pub struct Summary {
+    /// Name of the agent's node.
+    node: String,
+    /// Version of Serfdom.
+    version: &'static str,
+    /// `off` without a key. `partial` if the agent has a key, but accepts or sends plain messages. Otherwise `enforced`.
+    encryption: &'static str,
+    /// `members` or `services` until the agent has these of its cluster, then `null`.
+    awaits: Option<&'static str>,
+    /// Whether the agent reaches none of its peers. Service discovery then keeps the members that it lists as failed.
+    cut_off: bool,
+    /// Whether the agent has stopped waiting for most of its cluster, and serves what it has.
+    possibly_stale: bool,
+    /// The setting `site` of the agent, or `null`.
+    site: Option<String>,
+    /// The other sites that the agent cannot reach, sorted.
+    lost_sites: Vec<String>,
+    /// Changes with the member list. Compare it only for equality.
+    members_revision: String,
+    /// Changes with the shared values. Compare it only for equality, and not across a restart of the agent.
+    values_revision: String,
+    /// Whether the agent has caught up with the shared values of its cluster.
+    values_confirmed: bool,
+    /// For how many seconds the agent has failed to fetch newer shared values of its peers, or `null`.
+    values_lag_seconds: Option<u64>,
+    /// The templates of this agent, and of `serf render` on it, whose last update has failed.
+    failing_templates: Vec<FailingTemplate>,
+}
+
+/// A template that fails. Only `serf doctor` has its error, which may be secret.
+#[derive(Serialize, ToSchema)]
+struct FailingTemplate {
+    /// Path of the file that it writes.
+    file: String,
+    /// What has failed: `join`, `needs`, `render`, `write`, `check` or `then`. Later versions may add words.
+    #[schema(value_type = String)]
+    step: Step,
+}
+
+impl Core {
+    pub fn summary(&self) -> Summary {
+        let gauges = self.serf.stats().gauges;
+        let encryption = match (gauges.encrypted, self.enforces_encryption) {
+            (false, _) => "off",
+            (true, false) => "partial",
+            (true, true) => "enforced",
+        };
+        let awaits = match self.serf.readiness() {
+            Readiness::Joining | Readiness::Settling => Some("members"),
+            Readiness::HasMembers => Some("services"),
+            _ => None,
+        };
+        let values = self.serf.values().status();
+        let failures = self.template_failures.by_file().into_iter();
+
+        Summary {
+            node: self.name().to_string(),
+            version: env!("CARGO_PKG_VERSION"),
+            encryption,
+            awaits,
+            cut_off: gauges.cut_off,
+            possibly_stale: gauges.possibly_stale,
+            site: self.catalog.locality().site.clone(),
+            lost_sites: self.serf.lost_sites(),
+            members_revision: format!("{:x}", hash_members(&self.serf)),
+            values_revision: self.values.version().number().to_string(),
+            values_confirmed: values.is_confirmed,
+            values_lag_seconds: values.lag.map(|lag| lag.as_secs()),
+            failing_templates: failures.map(|(file, step)| FailingTemplate { file, step }).collect(),
+        }
+    }
+}
+
+/// The time of a condition is left out: its conversion to a date differs slightly from call to call.
+fn hash_members(serf: &Serf) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for (member, condition) in serf.conditions() {
+        (member.name.as_bytes(), &member.addr, &member.meta, discriminant(&member.status)).hash(&mut hasher);
+        (condition.is_unreachable, condition.cause.as_str()).hash(&mut hasher);
+    }
+    hasher.finish()
+}

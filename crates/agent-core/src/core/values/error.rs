@@ -1,0 +1,58 @@
+//! Why shared values cannot be read or written, with the way out.
+
+use serfdom::{Error, Failure, Serf, StateError};
+use serfdom_client::remote::values::describe_wait;
+
+/// The text is the message for the client.
+#[derive(Debug, thiserror::Error)]
+pub enum ValueError {
+    /// The agent waits for these members and seeds.
+    #[error("the agent has not caught up with its cluster yet: {}", describe_wait(.0))]
+    NotCaughtUp(Vec<String>),
+    #[error("{}", with_remedy(.0))]
+    State(StateError),
+    #[error(transparent)]
+    Node(Error),
+}
+
+impl ValueError {
+    /// Adds the subject of a wait to an error of this node.
+    pub fn of(serf: &Serf, error: impl Into<Error>) -> Self {
+        let error: Error = error.into();
+        match error {
+            Error::Failed(Failure::State(StateError::NotCaughtUp)) => {
+                Self::NotCaughtUp(serf.values().status().awaited)
+            }
+            Error::Failed(Failure::State(error)) => Self::State(error),
+            error => Self::Node(error),
+        }
+    }
+}
+
+/// The library's texts name no commands.
+fn with_remedy(error: &StateError) -> String {
+    match error {
+        StateError::TooManyDeletions => {
+            format!(
+                "{error}. `serf kv status` shows why they are kept, and `serf kv forget` clears out the old ones"
+            )
+        }
+        StateError::NotApart => {
+            format!(
+                "{error}. Run `serf kv discard` on a member of the other cluster, or `serf kv merge` on any member"
+            )
+        }
+        _ => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_budget_of_deletions_names_its_commands() {
+        let text = ValueError::State(StateError::TooManyDeletions).to_string();
+        assert!(text.contains("`serf kv status`") && text.contains("`serf kv forget`"), "{text}");
+    }
+}

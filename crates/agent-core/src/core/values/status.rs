@@ -1,0 +1,40 @@
+//! The state of the shared values as a document for clients.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use serfdom::Serf;
+use serfdom::proto::trees::CollectTree;
+use serfdom_client::remote::values::Status;
+use serfdom_support::text::{lossy, rfc3339};
+
+pub(super) fn status_of(serf: &Serf) -> Status {
+    let node = serf.values().status();
+    let mut status = Status::default();
+
+    status.confirmed = node.is_confirmed;
+    status.readable = node.is_readable;
+    status.possibly_stale = node.is_possibly_stale;
+    status.absent = serf.absent_members().iter().map(|name| lossy(name.as_bytes())).collect();
+    status.awaited = node.awaited;
+    status.lag_seconds = node.lag.map(|lag| lag.as_secs());
+
+    status.cluster = node.cluster.map(|id| format!("{id:016x}"));
+    status.foreign = node.foreign.iter().map(|name| lossy(name.as_bytes())).collect();
+    status.apart = node.is_apart;
+
+    status.keys = node.keys;
+    status.bytes = node.bytes;
+    status.deletions = node.deletions;
+    status.deletion_bytes = node.deletion_bytes;
+    status.forgotten_until =
+        node.forgotten_until.map(|nanos| rfc3339(UNIX_EPOCH + Duration::from_nanos(nanos)));
+    status.obstacle = node.obstacle.map(|obstacle| obstacle.to_string());
+
+    status.wrong_clocks =
+        node.wrong_clocks.iter().map(|(name, seconds)| (lossy(name.as_bytes()), *seconds)).collect_tree();
+    status.dropped = node.dropped;
+    status.retained = node.retained;
+    status.retained_elsewhere = node.retained_elsewhere.iter().map(|name| lossy(name.as_bytes())).collect();
+    status.data_dir_problems = serf.data_dir_problems();
+    status
+}

@@ -1,0 +1,472 @@
+//! The latest changes of members, sites, services, checks and drains, and the stalls of this node, for `serf history`.
+//!
+//! The node's observers add the entries of members. One task adds those of services; it wakes only when the state of a
+//! member changes. Each topic has a queue of its own: the joins of a large cluster do not replace a failure.
+//! The entries pass to the next run through a file in the data directory, or through the handover of `serf restart`.
+
+pub mod document;
+mod file;
+mod records;
+mod stored;
+#[cfg(test)]
+mod tests;
+mod tokens;
+mod writer;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use futures_util::future::OptionFuture;
+use serfdom::proto::serf::Readiness;
+use serfdom::proto::trees::CollectTree;
+use serfdom::{Condition, Member, Name, Serf, Status, TransitionObserver};
+use serfdom_client::message::HistoryResponse;
+use serfdom_discovery::history::announcements::{Announced, Comparison, compare, complete};
+use serfdom_discovery::history::entry::{
+    Change, Entry, MemberChange, Subject, Topic, shortened, shortened_error, shortened_reason,
+};
+use serfdom_discovery::history::flaps;
+pub(crate) use serfdom_discovery::history::flaps::FLAP_WINDOW;
+use serfdom_discovery::history::queue::Queues;
+use serfdom_discovery::history::restored::Restored;
+use serfdom_discovery::history::sites::Sites;
+use serfdom_discovery::service::announcement::{AnnouncedState, Announcement};
+use serfdom_support::text::quote;
+use tokio::sync::watch;
+use tokio::task::yield_now;
+use tokio::time::sleep_until;
+
+use self::file::HistoryFile;
+use self::records::{entry_record, state_record};
+pub use self::stored::HandedHistory;
+pub(crate) use self::tokens::ServiceAction;
+use self::tokens::TokenRequests;
+use self::writer::Writer;
+use crate::model::trust::announced_state;
+
+/// The number of member states that are compared before other tasks run. That takes about a millisecond.
+const STEP: usize = 64;
+/// A reason that arrives this much later than the tag of its drain is a new reason.
+const REASON_DELAY_MAX: Duration = Duration::from_secs(10);
+/// How long a service of the last run may be missing before it counts as deregistered. A node that has caught up can
+/// still lack the state of a member that has just joined, or some of its parts.
+const SERVICES_WAIT: Duration = Duration::from_secs(10);
+
+/// The history of an agent. Clones share it. The node waits while it is locked, so readers copy the entries.
+#[derive(Clone)]
+pub struct History(Arc<Shared>);
+
+struct Shared {
+    state: Mutex<State>,
+    /// `None` without a data directory. It is locked before `state`.
+    writer: Option<Mutex<Writer>>,
+}
+
+struct State {
+    local: Name,
+    queues: Queues,
+    /// The position of a new entry is the time since this moment, in microseconds.
+    opened: Instant,
+    /// The highest position so far.
+    position: i64,
+    /// Notifies the writer of new and completed entries.
+    changes: watch::Sender<()>,
+    restored: Restored,
+    sites: Sites,
+    /// The members that a key rotation is about to remove.
+    excluded: BTreeSet<Name>,
+    /// The latest error of each check of this node, by name.
+    check_errors: BTreeMap<Name, String>,
+    /// By member. That of a failed member stays, so its return lists only what has changed meanwhile.
+    announced: BTreeMap<Name, Announced>,
+    /// The stalled time of the node for which there are entries.
+    stalled: Duration,
+    token_requests: TokenRequests,
+}
+
+/// The agent has neither a member nor an entry with this name.
+#[derive(Debug, thiserror::Error)]
+#[error("unknown member {}: `serf members` lists the names", quote(.0.as_bytes()))]
+pub struct UnknownMember(Name);
+
+/// Which errors of checks a report has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckErrors {
+    /// All. Those of this node's own checks contain the output of commands, which may be secret.
+    Included,
+    /// Those that members announce to each other.
+    Announced,
+    Omitted,
+}
+
+impl History {
+    /// A history without entries and without a file. `local` is the name of the agent's node.
+    #[cfg(test)]
+    pub(crate) fn new(local: Name) -> Self {
+        Self(Arc::new(Shared { state: Mutex::new(State::new(local, 0)), writer: None }))
+    }
+
+    /// Restores the entries of earlier runs, and records this start. `local` is the name of the agent's node. A
+    /// handover means that `serf restart` has started the agent. It blocks to read the file, and writes nothing.
+    pub fn open(local: Name, data_dir: Option<&Path>, handover: Option<HandedHistory>) -> Self {
+        let start = if handover.is_some() { Entry::of_restart(&local) } else { Entry::of_start(&local) };
+        let (file, stored) = data_dir.map(|directory| HistoryFile::open(directory, &local)).unzip();
+        let earlier = handover.and_then(HandedHistory::into_queues).or(stored).unwrap_or_default();
+
+        let mut entries: Vec<Entry> = earlier.entries().cloned().collect();
+        entries.sort_by_key(|entry| entry.position);
+        entries.push(Entry { time: SystemTime::now(), ..start });
+
+        let mut state = State::new(local, earlier.dropped());
+        state.restored = Restored::of(&entries, &state.local);
+        state.sites = Sites::of(&entries);
+        for entry in entries {
+            state.position += 1;
+            state.queues.push(Entry { position: state.position, ..entry });
+        }
+        Self(Arc::new(Shared { state: Mutex::new(state), writer: file.map(Writer::new).map(Mutex::new) }))
+    }
+
+    /// The argument of [`Self::open`] for the agent that replaces this one.
+    pub fn handover(&self) -> HandedHistory {
+        HandedHistory::of(&self.state().queues)
+    }
+
+    /// Creates the observer that records the changes of members.
+    pub fn observer(&self) -> TransitionObserver {
+        let history = self.clone();
+        TransitionObserver::new(move |transition| history.record_change(&member_change(transition)))
+    }
+
+    fn record_change(&self, change: &MemberChange<'_>) {
+        let mut state = self.state();
+        let is_local = change.member.name == state.local;
+        let is_excluded = state.excluded.contains(&change.member.name);
+
+        let mut entries = state.restored.new_entries(change);
+        state.sites.follow(change, &mut entries);
+
+        for mut entry in entries {
+            if is_local {
+                state.add_local_details(&mut entry);
+            } else if entry.change.ends_services() {
+                state.announced.remove(&change.member.name);
+            }
+            state.add_announced_details(&mut entry);
+
+            // The node removes an excluded member in two steps, as after `force-leave -prune`.
+            match entry.change {
+                Change::Left | Change::ForcedOut if is_excluded => {}
+                Change::Removed if is_excluded => state.push(Entry::of_exclusion(&change.member.name)),
+                _ => state.push(entry),
+            }
+        }
+    }
+
+    /// Sets the members whose removal is an exclusion by a key rotation.
+    pub(crate) fn set_excluded(&self, names: &BTreeSet<String>) {
+        self.state().excluded = names.iter().map(Name::from).collect_tree();
+    }
+
+    /// Records the changes of services until the node has shut down.
+    pub async fn follow_services(self, serf: Serf) {
+        let mut states = serf.member_states().watch();
+        let mut is_first = true;
+        // The members that lack services of the last run, each with the end of its wait. The earliest is first.
+        let mut awaited: VecDeque<(Instant, Name)> = VecDeque::new();
+
+        loop {
+            let wait = OptionFuture::from(awaited.front().map(|(end, _)| sleep_until((*end).into())));
+            let changes = tokio::select! {
+                changes = states.changed() => changes,
+                Some(()) = wait => {
+                    if let Some((_, node)) = awaited.pop_front()
+                        && self.record_current_state(&serf, &node)
+                    {
+                        self.record_missing_services(&node);
+                    }
+                    continue;
+                }
+            };
+            let Ok(changes) = changes else { return };
+
+            for step in changes.chunks(STEP) {
+                for change in step {
+                    if self.record_current_state(&serf, &change.name) && self.lacks_services(&change.name) {
+                        awaited.push_back((Instant::now() + SERVICES_WAIT, change.name.clone()));
+                    }
+                }
+                yield_now().await;
+            }
+
+            // The first changes arrive when the node has caught up. They lack the members with an empty state.
+            if is_first {
+                is_first = false;
+                for member in serf.members().iter() {
+                    if member.status == Status::Alive && self.lacks_services(&member.name) {
+                        awaited.push_back((Instant::now() + SERVICES_WAIT, member.name.clone()));
+                    }
+                }
+                tokio::spawn(self.clone().record_missing_members(serf.clone()));
+            }
+        }
+    }
+
+    /// Returns whether the member has a state. That disappears when it fails, which is no change of its services.
+    fn record_current_state(&self, serf: &Serf, node: &Name) -> bool {
+        let Some(state) = announced_state(serf, node) else { return false };
+        self.record_state(node, state);
+        true
+    }
+
+    /// Whether a member had services in the last run that its state has not had yet.
+    fn lacks_services(&self, node: &Name) -> bool {
+        self.state().restored.has_services(node)
+    }
+
+    /// Records the services that a member has lost while the agent was down.
+    fn record_missing_services(&self, node: &Name) {
+        let mut state = self.state();
+        for entry in state.restored.deregistrations(node) {
+            state.push(entry);
+        }
+    }
+
+    /// Records the members that have disappeared while the agent was down.
+    async fn record_missing_members(self, serf: Serf) {
+        let readiness = serf.wait_for_readiness(Readiness::HasMembers).await;
+        let members = serf.members();
+
+        // An agent that is alone may only wait for `serf join`.
+        if readiness >= Readiness::HasMembers && members.len() > 1 {
+            self.record_removals(&members);
+        }
+    }
+
+    fn record_removals(&self, listed: &[Member]) {
+        let mut state = self.state();
+        for entry in state.restored.removals(listed) {
+            state.push(entry);
+        }
+    }
+
+    fn record_state(&self, node: &Name, member_state: AnnouncedState) {
+        let previous = self.state().announced.get_mut(node).map(Announced::take);
+        let mut restored = self.state().restored.take_services(node);
+        let Comparison { entries, announcement, announced } =
+            compare(node, previous, &mut restored, member_state);
+
+        let mut state = self.state();
+        state.restored.keep_services(node, restored);
+        state.announced.insert(node.clone(), announced);
+        state.complete_earlier_entries(node, &announcement);
+        state.record_drain_reason(node, &announcement);
+        for entry in entries {
+            state.push(entry);
+        }
+    }
+
+    /// Records a stall if the sum of the node's stalls has grown. Must be called after each iteration of its driver.
+    pub fn record_stalled_time(&self, total: Duration) {
+        let mut state = self.state();
+        if total <= state.stalled {
+            return;
+        }
+
+        let entry = Entry::of_stall(&state.local, total - state.stalled);
+        state.stalled = total;
+        state.push(entry);
+    }
+
+    /// Records the sites that are lost or have returned. Must be called after each iteration of the node's driver, which
+    /// reports all members of a site in one iteration.
+    pub fn record_sites(&self) {
+        let mut guard = self.state();
+        let state = &mut *guard;
+
+        let entries = state.sites.take_entries(&state.local);
+        for entry in entries {
+            state.push(entry);
+        }
+    }
+
+    /// Keeps the name of a client's token, for the entry that follows if its request changes a service of this node.
+    pub(crate) fn expect_service_change(&self, id: &str, action: ServiceAction, token: Option<String>) {
+        self.state().token_requests.add(id, action, token);
+    }
+
+    /// Keeps the error of an attempt, for the entry that follows if the check becomes failing.
+    pub(crate) fn set_check_error(&self, check: &str, error: &str) {
+        self.state().check_errors.insert(check.into(), shortened_error(error));
+    }
+
+    /// The latest error of a check of this node, with the output of its command.
+    pub(crate) fn check_error(&self, check: &str) -> Option<String> {
+        self.state().check_errors.get(&Name::from(check)).cloned()
+    }
+
+    /// Forgets the errors of checks that a reload has removed.
+    pub(crate) fn retain_check_errors(&self, is_kept: impl Fn(&str) -> bool) {
+        self.state().check_errors.retain(|check, _| is_kept(&check.to_string()));
+    }
+
+    /// All entries, or the entries and the current state of one member.
+    pub(crate) fn report(
+        &self,
+        serf: &Serf,
+        node: Option<Name>,
+        errors: CheckErrors,
+    ) -> Result<HistoryResponse, UnknownMember> {
+        let mut report = HistoryResponse::default();
+        report.entries =
+            self.entries(node.as_ref()).iter().map(|entry| entry_record(entry, errors)).collect();
+        report.dropped = self.dropped();
+        let Some(node) = node else { return Ok(report) };
+
+        match serf.member(node.clone()).zip(serf.condition(node.clone())) {
+            Some((member, mut condition)) => {
+                self.backdate(&member, &mut condition);
+                report.current = Some(state_record(&member, &condition));
+            }
+            None if report.entries.is_empty() => return Err(UnknownMember(shortened(&node))),
+            None => {}
+        }
+        Ok(report)
+    }
+
+    /// Sets the time of a state that began before this start. The node has only the time at which it first saw it.
+    pub(crate) fn backdate(&self, member: &Member, condition: &mut Condition) {
+        if let Some(onset) = self.state().restored.onset(member, condition.is_unreachable) {
+            condition.since = onset;
+        }
+    }
+
+    /// The entries of one member or of all, the oldest first. Among all, the entry of a site replaces those of its members.
+    fn entries(&self, node: Option<&Name>) -> Vec<Entry> {
+        let node = node.map(shortened);
+        let is_wanted = |entry: &&Entry| match &node {
+            Some(node) => entry.subject.node == *node,
+            None => entry.topic != Topic::SiteMember,
+        };
+
+        self.select(&is_wanted)
+    }
+
+    /// The members that flap, each with its number of outages within [`FLAP_WINDOW`].
+    pub(crate) fn flapping_members(&self) -> Vec<(Name, usize)> {
+        let topics = [Topic::Membership, Topic::Failure, Topic::Reachability, Topic::SiteMember];
+        flaps::flapping(&self.select(&|entry| topics.contains(&entry.topic)), SystemTime::now())
+    }
+
+    /// Copies of some entries, the oldest first.
+    fn select(&self, is_wanted: &dyn Fn(&&Entry) -> bool) -> Vec<Entry> {
+        let mut entries: Vec<Entry> = self.state().queues.entries().filter(is_wanted).cloned().collect();
+        entries.sort_by_key(|entry| entry.position);
+        entries
+    }
+
+    fn dropped(&self) -> u64 {
+        self.state().queues.dropped()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn new(local: Name, dropped: u64) -> Self {
+        Self {
+            local,
+            queues: Queues::with_dropped(dropped),
+            opened: Instant::now(),
+            position: 0,
+            changes: watch::Sender::new(()),
+            restored: Restored::default(),
+            sites: Sites::default(),
+            excluded: BTreeSet::new(),
+            check_errors: BTreeMap::new(),
+            announced: BTreeMap::new(),
+            stalled: Duration::ZERO,
+            token_requests: TokenRequests::default(),
+        }
+    }
+
+    fn push(&mut self, mut entry: Entry) {
+        self.position = (self.opened.elapsed().as_micros() as i64).max(self.position + 1);
+        // A stall counts from its start, so it precedes the changes that it has caused.
+        let (now, duration) = (SystemTime::now(), entry.duration.unwrap_or_default());
+        entry.position = self.position - duration.as_micros() as i64;
+        entry.time = now.checked_sub(duration).unwrap_or(now);
+
+        if entry.subject.node == self.local {
+            entry.token = self.token_requests.take(&entry);
+        }
+
+        self.restored.outdate(&entry);
+        self.queues.push(entry);
+        self.changes.send_replace(());
+    }
+
+    /// Adds what the agent has only for its own node.
+    fn add_local_details(&self, entry: &mut Entry) {
+        if let (Change::CheckFailing, Some(check)) = (entry.change, &entry.subject.check) {
+            entry.local_error = self.check_errors.get(check).cloned();
+        }
+    }
+
+    /// The tags and the state of a member arrive in either order. This is for a state that has arrived first.
+    fn add_announced_details(&self, entry: &mut Entry) {
+        if matches!(entry.change, Change::CheckFailing | Change::Drained)
+            && let Some(announced) = self.announced.get(&entry.subject.node)
+        {
+            complete(entry, &announced.of_node());
+        }
+    }
+
+    /// Like [`Self::add_announced_details`], for tags that have arrived first.
+    fn complete_earlier_entries(&mut self, node: &Name, announcement: &Announcement) {
+        for check in announcement.node_checks.iter().filter(|check| check.is_failing) {
+            let check = Some(check.name.as_str().into());
+            let subject = Subject { check, ..Subject::of(node) };
+            if let Some(entry) = self.queues.latest_mut(Topic::Check, &subject) {
+                complete(entry, announcement);
+                if !entry.is_written {
+                    self.changes.send_replace(());
+                }
+            }
+        }
+    }
+
+    /// Adds the reason to the entry of a drain that has just begun. A later reason gets an entry of its own.
+    fn record_drain_reason(&mut self, node: &Name, announcement: &Announcement) {
+        let subject = Subject::of(node);
+        let Some(latest) = self.queues.latest_mut(Topic::Drain, &subject) else { return };
+
+        // The reason of a drain that ends can disappear before its tag.
+        let reason = shortened_reason(&announcement.drain_reason);
+        if latest.change != Change::Drained || reason.is_empty() || latest.reason == reason {
+            return;
+        }
+
+        if latest.reason.is_empty() && latest.time.elapsed().unwrap_or_default() < REASON_DELAY_MAX {
+            complete(latest, announcement);
+            self.changes.send_replace(());
+        } else {
+            self.push(Entry { reason: reason.into(), ..Entry::new(node, Change::Drained, Topic::Drain) });
+        }
+    }
+}
+
+fn member_change(transition: &serfdom::Transition) -> MemberChange<'_> {
+    let Condition { is_unreachable, cause, .. } = &transition.condition;
+    MemberChange {
+        kind: transition.kind,
+        member: &transition.member,
+        previous: transition.previous.as_ref(),
+        is_unreachable: *is_unreachable,
+        cause,
+    }
+}

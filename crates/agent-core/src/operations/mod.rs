@@ -1,0 +1,18 @@
+//! What clients can ask of the agent, whichever server they reach. Each operation has its right beside its code, and runs
+//! only through [`Access::run`](crate::operations::access::Access::run).
+
+pub mod access;
+mod admin;
+pub mod agent;
+pub mod call;
+pub mod entrance;
+pub mod error;
+pub mod events;
+mod health;
+pub mod local;
+mod maintenance;
+pub mod peers;
+mod queries;
+pub mod services;
+pub mod templates;
+pub mod values;

@@ -1,0 +1,123 @@
+//! Lists and follows the services of the cluster.
+
+use std::sync::Arc;
+
+use serfdom_client::operations;
+use serfdom_client::remote::services::{
+    AnnouncedInstances, FindInstances, ListGroups, ListInstances, ListServices, Selection,
+};
+use serfdom_config::tokens::Need;
+use serfdom_discovery::catalog::Catalog;
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+
+use super::entrance::{Caller, Execute};
+use super::error::{Failure, Outcome};
+use crate::core::Core;
+use crate::core::catalog::Incomplete;
+use crate::core::instance_watch::InstanceWatch;
+use crate::model::document::instance_document;
+use crate::model::selection::{
+    AnnouncedNames, Errors, require_known, selected_groups, selected_instances, selected_services,
+};
+use crate::operations::access::Access;
+
+operations! {
+    pub WatchInstances(Selection) -> InstanceWatch;
+}
+
+impl Execute for ListServices {
+    fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
+        Ok(access.require(Need::AnyToken)?)
+    }
+
+    async fn execute(caller: Caller, selection: Self::Request) -> Outcome<Self::Response> {
+        read(&caller.core, selection, |selection, catalog| Ok(selected_services(selection, catalog))).await
+    }
+}
+
+impl Execute for ListInstances {
+    fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
+        Ok(access.require(Need::AnyToken)?)
+    }
+
+    async fn execute(caller: Caller, selection: Self::Request) -> Outcome<Self::Response> {
+        read(&caller.core, selection, |selection, catalog| {
+            Ok(selected_instances(selection, catalog, Errors::Included))
+        })
+        .await
+    }
+}
+
+impl Execute for FindInstances {
+    fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
+        Ok(access.require(Need::AnyToken)?)
+    }
+
+    async fn execute(caller: Caller, selection: Self::Request) -> Outcome<Self::Response> {
+        read(&caller.core, selection, |selection, catalog| {
+            require_known(selection, catalog)?;
+            Ok(selected_instances(selection, catalog, Errors::Included))
+        })
+        .await
+    }
+}
+
+impl Execute for ListGroups {
+    fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
+        Ok(access.require(Need::AnyToken)?)
+    }
+
+    async fn execute(caller: Caller, selection: Self::Request) -> Outcome<Self::Response> {
+        read(&caller.core, selection, |selection, catalog| Ok(selected_groups(selection, catalog))).await
+    }
+}
+
+impl Execute for AnnouncedInstances {
+    fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
+        Ok(access.require(Need::AnyToken)?)
+    }
+
+    async fn execute(caller: Caller, (): Self::Request) -> Outcome<Self::Response> {
+        read(&caller.core, Selection::default(), |_, catalog| {
+            let names = AnnouncedNames::of(catalog);
+            Ok(catalog
+                .instances(|_, service| names.includes(service))
+                .iter()
+                .map(instance_document)
+                .collect())
+        })
+        .await
+    }
+}
+
+impl Execute for WatchInstances {
+    fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
+        Ok(access.require(Need::AnyToken)?)
+    }
+
+    async fn execute(caller: Caller, selection: Self::Request) -> Outcome<Self::Response> {
+        catalog_with(&caller.core, &selection).await?;
+        Ok(InstanceWatch::new(caller.core.catalog().clone(), selection, Errors::Included))
+    }
+}
+
+/// Builds a document about the selected services. That takes long in a large cluster, so another thread does it.
+async fn read<T: Send + 'static>(
+    core: &Core,
+    selection: Selection,
+    build: fn(&Selection, &Catalog) -> Outcome<T>,
+) -> Outcome<T> {
+    /// One document at a time limits the threads and the memory.
+    static BUILDING: Mutex<()> = Mutex::const_new(());
+
+    let catalog = catalog_with(core, &selection).await?;
+    let _building = BUILDING.lock().await;
+    spawn_blocking(move || build(&selection, &catalog)).await?
+}
+
+async fn catalog_with(core: &Core, selection: &Selection) -> Outcome<Arc<Catalog>> {
+    let catalog = core.catalog().with_services().await.map_err(Failure::IncompleteServices)?;
+    Incomplete::check_selection(&catalog, selection).map_err(Failure::IncompleteServices)?;
+    Ok(catalog)
+}

@@ -1,0 +1,141 @@
+//! The attempts of checks. `settings` reads the agent's own format, and `config::consul` that of Consul.
+//!
+//! **This crate is internal, and any release may change it.** Use `serfdom-agent` instead.
+#![allow(
+    missing_docs,
+    missing_debug_implementations,
+    clippy::missing_errors_doc,
+    reason = "only the other crates of Serfdom use these items"
+)]
+
+mod connect;
+mod curves;
+pub mod dialect;
+pub mod endpoint;
+mod error;
+pub mod grpc;
+pub mod http;
+mod http2;
+pub mod request;
+mod response;
+pub mod settings;
+pub mod target;
+#[cfg(test)]
+mod tests;
+pub mod tls;
+mod udp;
+pub mod url;
+mod verifier;
+
+use std::any::Any;
+use std::time::Duration;
+
+use futures_util::TryFutureExt;
+pub use serfdom_client::remote::services::CheckSettings;
+use serfdom_discovery::check;
+use serfdom_discovery::check::{Check, Outcome};
+use serfdom_discovery::service::CheckStatus;
+use serfdom_support::shell;
+use tokio::net::TcpStream;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use self::endpoint::Endpoint;
+use self::error::AttemptError;
+use self::grpc::GrpcCheck;
+use self::http::HttpCheck;
+
+/// Minimum of `every`. Shorter intervals would keep the agent busy.
+pub const EVERY_MIN: Duration = Duration::from_millis(100);
+
+/// Maximum length of the URL or address in a check that a client registers, in bytes. The agent stores it.
+pub const TARGET_MAX: usize = 2048;
+
+/// What an attempt does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Test {
+    Http(Box<HttpCheck>),
+    Grpc(GrpcCheck),
+    /// Sends a PING frame of HTTP/2.
+    Ping(Endpoint),
+    /// Connects to this address.
+    Tcp(String),
+    /// Connects, and completes the handshake if the endpoint has TLS.
+    Connection(Endpoint),
+    Udp(Endpoint),
+    /// Runs this command.
+    Run(String),
+    /// Runs this program with these arguments, without a shell. The exit status 1 is a warning.
+    Program(Vec<String>),
+    /// Fails with this error. Consul accepts a check whose URL or address is invalid.
+    Invalid(String),
+}
+
+impl check::Test for Test {
+    fn equals(&self, other: &dyn Any) -> bool {
+        other.downcast_ref() == Some(self)
+    }
+
+    fn is_command(&self) -> bool {
+        matches!(self, Self::Run(_) | Self::Program(_))
+    }
+
+    fn without_output<'a>(&self, error: &'a str) -> &'a str {
+        let before_output = match self {
+            Self::Http(_) => error.split_once(&format!(": {}", response::FIRST_LINE)),
+            Self::Run(_) | Self::Program(_) => error.split_once(": "),
+            Self::Grpc(_) | Self::Ping(_) => error.split_once(&format!(": {}", response::SERVER_MESSAGE)),
+            Self::Tcp(_) | Self::Connection(_) | Self::Udp(_) | Self::Invalid(_) => None,
+        };
+        before_output.map_or(error, |(reason, _)| reason)
+    }
+}
+
+/// Makes attempts until the future is dropped, and passes on each result.
+pub async fn repeat(check: &Check, mut on_result: impl FnMut(Outcome)) {
+    let mut ticks = interval(check.every);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        on_result(attempt(check).await);
+    }
+}
+
+/// Tests the service once.
+pub async fn attempt(check: &Check) -> Outcome {
+    let test: &Test = <dyn Any>::downcast_ref(&*check.test).expect("the agent has only one type of test");
+    let limit = check.timeout;
+    let result = match test {
+        // Boxed, so that the other kinds of checks do not hold the memory of a TLS handshake.
+        Test::Http(request) => return Box::pin(request.attempt(limit, check.every)).await,
+        Test::Grpc(call) => timeout(limit, Box::pin(call.attempt(limit))).await,
+        Test::Ping(server) => timeout(limit, Box::pin(http2::ping(server))).await,
+        Test::Connection(server) => timeout(limit, Box::pin(server.attempt())).await,
+        Test::Udp(server) => Ok(Box::pin(udp::attempt(server, limit)).await),
+        Test::Invalid(error) => return Outcome::new(CheckStatus::Failing, error),
+        Test::Program(args) => return attempt_program(args, limit).await,
+        Test::Tcp(address) => timeout(limit, attempt_tcp(address)).await,
+        Test::Run(command) => timeout(limit, shell::run(command, None, limit).err_into()).await,
+    };
+    match result {
+        Ok(Ok(())) => Outcome::new(CheckStatus::Passing, ""),
+        Ok(Err(error)) => error.into(),
+        Err(_) => AttemptError::Timeout(limit).into(),
+    }
+}
+
+async fn attempt_program(args: &[String], limit: Duration) -> Outcome {
+    match shell::run_program(args, limit).await {
+        Ok(()) => Outcome::new(CheckStatus::Passing, ""),
+        Err(failure) if failure.code() == Some(1) => Outcome::new(CheckStatus::Warning, failure.to_string()),
+        Err(failure) => Outcome::new(CheckStatus::Failing, failure.to_string()),
+    }
+}
+
+/// Opens a connection, and closes it.
+async fn attempt_tcp(address: &str) -> Result<(), AttemptError> {
+    let describe = |source| AttemptError::Connect { address: address.to_owned(), source };
+
+    let addresses = connect::look_up(address).await.map_err(describe)?;
+    TcpStream::connect(addresses.as_slice()).await.map_err(describe)?;
+    Ok(())
+}

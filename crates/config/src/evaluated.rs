@@ -1,0 +1,90 @@
+//! The configuration of an agent: the result of the evaluation.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+use serfdom_discovery::check::Check;
+use serfdom_discovery::definition::Definition;
+use serfdom_discovery::locality::Locality;
+use serfdom_templates::Template;
+
+use crate::handlers::EventHandlers;
+use crate::profile::Profile;
+use crate::settings::Settings;
+use crate::tokens::Token;
+use crate::values::Values;
+
+/// The configuration of an agent. [`load`](crate::load) creates it.
+///
+/// [`Config::settings`] has the values as written. The other fields have the results of their evaluation, so
+/// a change of a setting does not change them.
+///
+/// ```
+/// # use serfdom_config::{HostNames, Profile, Sources, load};
+/// let flags = vec![("profile", "profile", "wan".into()), ("http-addr", "http_addr", ":8080".into())];
+/// let sources = Sources { flags, ..Sources::default() };
+/// let config = load(&sources, HostNames::Skip).into_config()?;
+///
+/// assert_eq!(config.profile, Profile::Wan);
+/// assert_eq!(config.settings.http_addr, ":8080");
+/// assert_eq!(config.http_addr, Some("127.0.0.1:8080".parse()?));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, derive_more::Debug)]
+pub struct Config {
+    /// The settings as written, with defaults.
+    pub settings: Settings,
+    /// The configuration of the node, with its addresses, tags and keys.
+    pub node: serfdom::Config,
+    /// The profile, which sets the timings of gossip.
+    pub profile: Profile,
+    /// The minimum level of log messages.
+    pub log_level: log::Level,
+    /// Whether the log and all other output is one JSON object per line.
+    pub is_log_json: bool,
+    /// The event handlers, with their time limits.
+    pub event_handlers: EventHandlers,
+    /// The address of the RPC listener.
+    pub rpc_addr: RpcAddress,
+    /// The address of the HTTP listener. `None`: the API is disabled.
+    pub http_addr: Option<SocketAddr>,
+    /// The address of the DNS server. `None`: the server is disabled.
+    pub dns_addr: Option<SocketAddr>,
+    /// The address of Consul's API. `None`: the API is disabled.
+    #[doc(hidden)]
+    pub consul_addr: Option<SocketAddr>,
+    #[doc(hidden)]
+    pub consul_datacenter: String,
+    /// The certificate of both HTTP listeners. `None`: they serve plain HTTP.
+    #[debug(skip)]
+    #[doc(hidden)]
+    pub tls: Option<Arc<ServerConfig>>,
+    #[doc(hidden)]
+    pub locality: Locality,
+    /// Whether the agent rejects the drains and restarts that other members request.
+    #[doc(hidden)]
+    pub disable_remote_maintenance: bool,
+    #[doc(hidden)]
+    pub checks: Vec<Check>,
+    #[doc(hidden)]
+    pub services: Vec<Definition>,
+    #[doc(hidden)]
+    pub templates: Vec<Template>,
+    #[debug(skip)]
+    #[doc(hidden)]
+    pub tokens: Vec<Token>,
+    /// The values of all keys with their sources, for `-check-config` and for the comparison of a reload.
+    #[debug(skip)]
+    pub(crate) values: Values,
+}
+
+/// The address of the RPC listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RpcAddress {
+    /// A TCP address.
+    Tcp(SocketAddr),
+    /// The path of a Unix socket.
+    Unix(PathBuf),
+}

@@ -1,0 +1,64 @@
+//! The agent's configuration. [`load`] reads files, environment variables and flags, and evaluates them.
+//!
+//! **This crate is internal, and any release may change it.** Use `serfdom-agent` instead.
+#![allow(
+    missing_docs,
+    missing_debug_implementations,
+    clippy::missing_errors_doc,
+    reason = "only the other crates of Serfdom use these items"
+)]
+
+pub mod address;
+mod certificate;
+mod collector;
+pub mod consul;
+mod diagnostic;
+mod doubts;
+mod evaluate;
+mod evaluated;
+pub mod events;
+mod form;
+#[cfg(test)]
+mod form_tests;
+pub mod handlers;
+pub mod interface;
+mod item;
+pub mod keyring;
+mod keys;
+mod loading;
+mod members;
+mod normalize;
+mod position;
+mod profile;
+mod read;
+#[cfg(test)]
+mod reference_tests;
+pub mod reload;
+pub mod seeds;
+pub mod service;
+pub mod service_file;
+mod settings;
+mod sources;
+pub mod tags;
+#[cfg(test)]
+mod tests;
+pub mod tokens;
+mod validate;
+mod value_type;
+mod values;
+
+pub use serfdom::duration;
+pub use serfdom_checks::CheckSettings;
+
+pub use self::address::HostNames;
+pub use self::diagnostic::{Diagnostic, Kind, Location};
+pub use self::evaluated::{Config, RpcAddress};
+#[doc(hidden)]
+#[expect(deprecated)]
+pub use self::keys::flag_default;
+pub use self::loading::{Loaded, cluster_config, cluster_config_with_warnings, load};
+pub use self::profile::Profile;
+pub use self::service::ServiceSettings;
+pub use self::settings::Settings;
+pub use self::sources::Sources;
+pub use crate::handlers::{HandlerObject, HandlerSettings};

@@ -1,0 +1,43 @@
+//! The latest changes of members, services, checks and drains.
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum_extra::extract::Query;
+use serde::Deserialize;
+use serfdom::Name;
+use serfdom_agent_core::history::CheckErrors;
+use serfdom_agent_core::history::document::HistoryDocument;
+use serfdom_agent_core::model::selection::Errors;
+use utoipa::IntoParams;
+
+use crate::connection::Context;
+use crate::error::ApiResult;
+use crate::services::errors_for;
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct HistoryFilter {
+    /// Name of a member. The response then also has its current state. Default: all members.
+    node: Option<String>,
+}
+
+/// List the latest changes of members, services, checks and drains
+///
+/// Returns the same document as `serf history -format=json`, except that the errors of checks lack the output of
+/// commands. A listener that has neither a token nor a loopback address returns no errors.
+#[utoipa::path(get, path = "/v1/history", params(HistoryFilter),
+    responses((status = 200, description = "The changes, the oldest first.", body = HistoryDocument)))]
+pub(crate) async fn history(cx: Context, Query(filter): Query<HistoryFilter>) -> ApiResult {
+    let node = filter.node.filter(|node| !node.is_empty()).map(Name::from);
+
+    let errors = match errors_for(&cx) {
+        Errors::Included => CheckErrors::Announced,
+        Errors::Omitted => CheckErrors::Omitted,
+    };
+    let response = || match cx.core().history(node, errors) {
+        Ok(history) => Ok(Json(HistoryDocument::of(&history))),
+        Err(error) => Err((StatusCode::NOT_FOUND, error.to_string())),
+    };
+    Ok(cx.expensive(response).await)
+}

@@ -1,0 +1,302 @@
+//! `/v1/kv`: shared values.
+
+use std::convert::Infallible;
+
+use axum::body::{Body, Bytes};
+use axum::extract::Path;
+use axum::http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::IntoResponse;
+use axum::routing::{any, get};
+use axum::{Json, Router};
+use axum_extra::extract::Query;
+use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use serfdom::SharedValue;
+use serfdom_agent_core::core::values::error::ValueError;
+use serfdom_agent_core::core::values::history::with_origin;
+use serfdom_agent_core::operations::values::{ListValues, ReadValue, WriteValue};
+use serfdom_client::remote::values::{Change, ListVersions, Value, ValueDocument, ValueHistory};
+use serfdom_client::remote::wire::KeyRequest;
+use serfdom_support::text::{quote, rfc3339};
+use tokio::task::yield_now;
+use utoipa::{IntoParams, ToSchema};
+
+use crate::connection::Context;
+use crate::error::{ApiResult, bad_request, failed, value_error};
+use crate::parameters::not_empty;
+
+/// A list is sent in pieces of about this many bytes. The node waits while the agent encodes a piece.
+const PIECE_BYTES: usize = 256 << 10;
+
+const NO_CONDITIONS: &str = "shared values have no locks and no conditional writes: the last write wins";
+
+pub(crate) fn routes() -> Router {
+    // An unset variable in a script must not look like a missing key.
+    let empty_key = async || bad_request("the key is empty; GET /v1/kv lists the keys");
+
+    Router::new()
+        .route("/v1/kv/{*key}", get(get_value).put(put_value).delete(delete_value))
+        .route("/v1/kv/", any(empty_key))
+        .route("/v1/kv", get(list_values))
+        .route("/v1/kv-history", get(value_history))
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+struct ListParameters {
+    /// The text that the keys begin with. Default: all keys.
+    prefix: String,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct HistoryParameters {
+    /// The key.
+    #[param(min_length = 1)]
+    key: String,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct KeyParameter {
+    /// The key, if the path has `-` in its place. Browsers and proxies change a path with `//`, `.` or `..`.
+    #[param(min_length = 1)]
+    #[serde(default, deserialize_with = "not_empty")]
+    full_key: Option<String>,
+}
+
+/// Shared values, sorted by key.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "`list_values` writes this document in pieces")]
+struct SharedValueList {
+    values: Vec<ValueDocument>,
+}
+
+/// The bytes of a value.
+#[derive(ToSchema)]
+#[schema(value_type = String, format = Binary)]
+#[expect(dead_code, reason = "it only describes a body")]
+struct ValueBytes(Vec<u8>);
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct WriteParameters {
+    /// Respond when this many members have the write, the agent included. Default: 1.
+    #[param(minimum = 1)]
+    #[serde(default, deserialize_with = "not_empty")]
+    copies: Option<usize>,
+    /// A number to store with the value. Default: 0.
+    #[param(format = "uint64")]
+    #[serde(default, deserialize_with = "not_empty")]
+    flags: Option<u64>,
+    // `KeyParameter` describes it.
+    #[param(ignore)]
+    #[serde(default, deserialize_with = "not_empty")]
+    full_key: Option<String>,
+    // Consul's clients send these. They get a better error than unknown parameters.
+    #[param(ignore)]
+    cas: Option<String>,
+    #[param(ignore)]
+    acquire: Option<String>,
+    #[param(ignore)]
+    release: Option<String>,
+}
+
+/// The result of a write.
+#[derive(Serialize, ToSchema)]
+struct WrittenValue {
+    /// The key.
+    key: String,
+    /// A warning for the operator, such as that the agent has no data directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
+}
+
+/// List shared values
+///
+/// Returns the same document as `serf kv list -format=json`. The status is 503 until the agent has caught up with its
+/// cluster.
+#[utoipa::path(get, path = "/v1/kv", params(ListParameters),
+    responses((status = 200, description = "The values, sorted by key.", body = SharedValueList)))]
+async fn list_values(cx: Context, Query(parameters): Query<ListParameters>) -> ApiResult {
+    let values = cx.access().run::<ListValues>(parameters.prefix).await.map_err(failed)?;
+
+    let pieces = stream::unfold(values.into_iter().enumerate(), async |mut values| {
+        yield_now().await;
+        let piece = next_piece(&mut values);
+        if piece.is_empty() { None } else { Some((piece, values)) }
+    });
+    let document =
+        stream::iter([br#"{"values":["#.to_vec()]).chain(pieces).chain(stream::iter([b"]}".to_vec()]));
+
+    let body = Body::from_stream(document.map(Ok::<_, Infallible>));
+    Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
+}
+
+/// Encodes the next values of a list, which come with their positions. Empty at the end of the list.
+fn next_piece(values: &mut impl Iterator<Item = (usize, SharedValue)>) -> Vec<u8> {
+    let mut piece = Vec::new();
+    while piece.len() < PIECE_BYTES
+        && let Some((position, value)) = values.next()
+    {
+        if position > 0 {
+            piece.push(b',');
+        }
+        serde_json::to_writer(&mut piece, &with_origin(value)).expect("the output is in memory");
+    }
+    piece
+}
+
+/// Read a shared value
+///
+/// The status is 404 if the key does not exist, and 503 until the agent has caught up with its cluster.
+#[utoipa::path(get, path = "/v1/kv/{key}",
+    params(("key" = String, Path, description = "The key. It may contain slashes."), KeyParameter),
+    responses((status = 200, description = "The bytes of the value.", body = ValueBytes,
+        content_type = "application/octet-stream",
+        headers(("x-serf-flags" = String, description = "The number that the writer has stored with the value."),
+            ("x-serf-time" = String, description = "The date of the write by RFC 3339, in UTC."),
+            ("x-serf-writer" = String,
+                description = "The percent-encoded name of the member that has written the value. Absent if it is unknown.")))))]
+async fn get_value(
+    cx: Context,
+    Path(key): Path<String>,
+    Query(parameters): Query<KeyParameter>,
+) -> ApiResult {
+    let key = requested_key(key, parameters.full_key.as_deref())?;
+
+    let Some(value) = cx.access().run::<ReadValue>(key.clone()).await.map_err(failed)? else {
+        return Err((StatusCode::NOT_FOUND, format!("the key {} does not exist", quote(key.as_bytes()))));
+    };
+
+    // Other members write the values. A browser must not render them.
+    let content_type = [(CONTENT_TYPE, "application/octet-stream")];
+    let details = [("x-serf-flags", value.flags.to_string()), ("x-serf-time", rfc3339(value.time))];
+    let writer = value.writer.map(|writer| [("x-serf-writer", percent_encoded(&writer))]);
+    Ok((content_type, details, writer, Bytes::from_owner(value.bytes)).into_response())
+}
+
+fn requested_key(in_path: String, full_key: Option<&str>) -> ApiResult<String> {
+    match full_key {
+        None => Ok(in_path),
+        Some(key) if in_path == "-" => Ok(key.to_owned()),
+        Some(_) => Err(bad_request(
+            "the path and 'full_key' both name a key; with 'full_key', use the path /v1/kv/-",
+        )),
+    }
+}
+
+/// A name can have any bytes, and a header only visible ASCII.
+fn percent_encoded(name: &str) -> String {
+    let mut text = String::new();
+    for byte in name.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            text.push(char::from(byte));
+        } else {
+            text += &format!("%{byte:02X}");
+        }
+    }
+    text
+}
+
+/// List the versions of a shared value
+///
+/// Returns the same document as `serf kv history -format=json`. The status is 404 if the agent has no version of the
+/// key, and 503 until it has caught up with its cluster.
+#[utoipa::path(get, path = "/v1/kv-history", params(HistoryParameters),
+    responses((status = 200, description = "The versions that this agent has seen.", body = ValueHistory)))]
+async fn value_history(cx: Context, Query(parameters): Query<HistoryParameters>) -> ApiResult {
+    let key = parameters.key;
+
+    let versions = cx.access().run::<ListVersions>(KeyRequest { key: key.clone() }).await.map_err(failed)?;
+    if versions.is_empty() {
+        let message = format!("this agent has no version of the key {}", quote(key.as_bytes()));
+        return Err((StatusCode::NOT_FOUND, message));
+    }
+    Ok(Json(ValueHistory::new(&key, versions)).into_response())
+}
+
+/// Write a shared value
+///
+/// The body is the value, whatever its content type, with at most 64 KiB. The last write wins. The status is 413 if the
+/// cluster is full, and 503 if fewer members than `copies` are alive. It is 504 if too few members have confirmed their
+/// copies in time; the write is then in effect.
+#[utoipa::path(put, path = "/v1/kv/{key}",
+    params(("key" = String, Path, description = "The key. It may contain slashes."), KeyParameter, WriteParameters),
+    request_body(content = Option<ValueBytes>, content_type = "application/octet-stream"),
+    responses((status = 200, description = "The agent has the value.", body = WrittenValue)))]
+async fn put_value(
+    cx: Context,
+    Path(key): Path<String>,
+    Query(parameters): Query<WriteParameters>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> ApiResult {
+    let key = requested_key(key, parameters.full_key.as_deref())?;
+    let mut value = Value::new(key, body).map_err(ValueError::State).map_err(value_error)?;
+    value.flags = parameters.flags.unwrap_or_default();
+    write(&cx, Change::Put(value), &parameters, &headers).await
+}
+
+/// Delete a shared value
+///
+/// A key that does not exist is not an error.
+#[utoipa::path(delete, path = "/v1/kv/{key}",
+    params(("key" = String, Path, description = "The key. It may contain slashes."), KeyParameter,
+        ("copies" = Option<usize>, Query, minimum = 1,
+            description = "Respond when this many members have the deletion, the agent included. Default: 1.")),
+    responses((status = 200, description = "The key is deleted.", body = WrittenValue)))]
+async fn delete_value(
+    cx: Context,
+    Path(key): Path<String>,
+    Query(parameters): Query<WriteParameters>,
+    headers: HeaderMap,
+) -> ApiResult {
+    if parameters.flags.is_some() {
+        return Err(bad_request("a deleted key has no 'flags'"));
+    }
+
+    let key = requested_key(key, parameters.full_key.as_deref())?;
+    write(&cx, Change::Delete(key), &parameters, &headers).await
+}
+
+async fn write(cx: &Context, change: Change, parameters: &WriteParameters, headers: &HeaderMap) -> ApiResult {
+    let WriteParameters { copies, cas, acquire, release, .. } = parameters;
+    let has_condition =
+        [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE].iter().any(|it| headers.contains_key(it));
+    if has_condition || cas.is_some() || acquire.is_some() || release.is_some() {
+        return Err(bad_request(NO_CONDITIONS));
+    }
+    if *copies == Some(0) {
+        return Err(bad_request("'copies' is 0; this agent counts as one copy, so give at least 1"));
+    }
+
+    let key = change.key().to_owned();
+    let warning = cx.access().run::<WriteValue>((change, copies.unwrap_or(1))).await.map_err(failed)?;
+    Ok(Json(WrittenValue { key, warning }).into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use serfdom::StateError;
+    use serfdom_agent_core::core::values::error::ValueError;
+
+    use super::*;
+
+    #[test]
+    fn full_store_is_no_fault_of_the_request() {
+        for error in [StateError::TooManyKeys, StateError::TooManyDeletions] {
+            assert_eq!(failed(ValueError::State(error).into()).0, StatusCode::PAYLOAD_TOO_LARGE);
+        }
+    }
+
+    #[test]
+    fn any_name_of_a_writer_fits_into_a_header() {
+        assert_eq!(percent_encoded("web-1.a %\r\n\u{e9}"), "web-1.a%20%25%0D%0A%C3%A9");
+    }
+}

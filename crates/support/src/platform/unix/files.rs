@@ -1,0 +1,50 @@
+//! Permissions of files.
+
+use std::fs::{File, Permissions};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
+use std::path::Path;
+use std::{fs, io};
+
+use rustix::fs::{Access, access};
+
+/// The permission of all users to read a file.
+const OTHERS_READ: u32 = 0o004;
+/// The permission of all users to enter a directory.
+const OTHERS_ENTER: u32 = 0o001;
+
+/// Whether all users of this machine can read the file. All its parent directories must allow it, too.
+pub(crate) fn is_public(path: &Path) -> bool {
+    let Ok(file) = fs::canonicalize(path) else { return false };
+
+    let mut parents = file.ancestors().skip(1);
+    has_permission(&file, OTHERS_READ) && parents.all(|parent| has_permission(parent, OTHERS_ENTER))
+}
+
+fn has_permission(path: &Path, permission: u32) -> bool {
+    fs::metadata(path).is_ok_and(|metadata| metadata.mode() & permission != 0)
+}
+
+/// Checks that this process can create files in a directory.
+pub fn check_directory_access(path: &Path) -> io::Result<()> {
+    Ok(access(path, Access::WRITE_OK | Access::EXEC_OK)?)
+}
+
+/// Lets all users read the file.
+pub fn make_public(file: &File) -> io::Result<()> {
+    file.set_permissions(Permissions::from_mode(0o644))
+}
+
+/// Whether the file is a pipe or a character device, such as a terminal.
+pub fn is_stream(file: &fs::Metadata) -> bool {
+    file.file_type().is_fifo() || file.file_type().is_char_device()
+}
+
+/// Whether the file has other names too, and this process can write to it.
+pub fn is_writable_hard_link(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|file| file.nlink() > 1) && access(path, Access::WRITE_OK).is_ok()
+}
+
+/// Whether the file belongs to the user of this process.
+pub fn is_own(file: &fs::Metadata) -> bool {
+    file.uid() == rustix::process::geteuid().as_raw()
+}

@@ -1,0 +1,41 @@
+//! Linux, macOS and other Unix systems.
+
+pub mod files;
+pub mod open_files;
+pub mod process;
+pub mod reaper;
+pub mod restart;
+pub mod socket;
+pub mod systemd;
+pub mod user;
+
+use std::io;
+
+use futures_util::stream;
+use futures_util::stream::Stream;
+use rustix::process::Signal;
+use tokio::signal::unix;
+
+use super::SignalKind;
+
+fn listen(signal: Signal) -> io::Result<unix::Signal> {
+    unix::signal(signal.as_raw().into())
+}
+
+/// The signals of one kind that arrive from now on.
+pub(super) fn signals(kind: SignalKind) -> io::Result<impl Stream<Item = ()>> {
+    let mut listener = listen(match kind {
+        SignalKind::Interrupt => Signal::INT,
+        SignalKind::Terminate => Signal::TERM,
+        SignalKind::Hangup => Signal::HUP,
+        SignalKind::DumpMetrics => Signal::USR1,
+    })?;
+    Ok(stream::poll_fn(move |context| listener.poll_recv(context)))
+}
+
+/// Ignores SIGUSR2 and SIGXFSZ, which would otherwise end the agent. SIGXFSZ reports that a file has reached
+/// its size limit; the failed write reports that as well.
+pub(super) fn ignore_unused_signals() -> io::Result<()> {
+    // Tokio keeps a handler installed after its listener is dropped.
+    [Signal::USR2, Signal::XFSZ].into_iter().try_for_each(|signal| listen(signal).map(drop))
+}

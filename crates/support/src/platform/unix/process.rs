@@ -1,0 +1,143 @@
+//! The shell, the processes of a script, and the resources of this process.
+
+use std::ffi::{OsStr, OsString};
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::PathBuf;
+use std::process::ExitStatus;
+use std::time::Duration;
+use std::{fs, io};
+
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process_group, setrlimit};
+use rustix::time::{ClockId, clock_gettime};
+use tokio::process::{Child, Command};
+
+use super::open_files;
+
+/// The shell that runs scripts.
+pub(crate) const SHELL: &str = "/bin/sh";
+/// Sets the soft limit of open files to `$1`, and then runs the script in `$2` with the shell in `$0`.
+const WITH_FILE_LIMIT: &str = r#"ulimit -S -n "$1" 2>/dev/null; exec "$0" -c "$2""#;
+
+/// Set if the standard input has the parcel of the previous process.
+pub(super) const RESTART_VARIABLE: &str = "SERFDOM_RESTART";
+
+/// One end of a pipe.
+pub(crate) type OwnedPipe = OwnedFd;
+
+/// Creates the command that runs a script.
+pub fn shell(script: &str) -> Command {
+    let mut command = direct(SHELL);
+    match open_files::INHERITED.get() {
+        None => command.args(["-c", script]),
+        Some(limit) => command.args(["-c", WITH_FILE_LIMIT, SHELL, &limit.to_string(), script]),
+    };
+    command
+}
+
+/// Creates the command that runs a program without a shell.
+pub fn direct(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    // The service manager has set these for this process only.
+    command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC").env_remove("WATCHDOG_PID");
+    command.env_remove("LISTEN_FDNAMES").env_remove(RESTART_VARIABLE);
+    command
+}
+
+/// Converts the name or value of an environment variable.
+pub fn environment_text(bytes: Vec<u8>) -> OsString {
+    OsString::from_vec(bytes)
+}
+
+/// Makes a name from a peer safe as the value of a variable. This shell never runs a value that it expands.
+pub fn shell_safe(name: &[u8]) -> Vec<u8> {
+    name.to_vec()
+}
+
+/// All processes of a script: a process group.
+pub struct ProcessTree(Option<Pid>);
+
+impl ProcessTree {
+    /// Makes the command the leader of a new tree.
+    pub fn prepare(command: &mut Command) {
+        command.process_group(0);
+    }
+
+    /// The tree of a prepared command. It is valid until the leader's exit status has been read.
+    pub fn of(leader: &Child) -> Self {
+        let id = leader.id().and_then(|id| i32::try_from(id).ok());
+        Self(id.and_then(Pid::from_raw))
+    }
+
+    /// Asks all processes to end.
+    pub fn terminate(&mut self) {
+        self.send(Signal::TERM);
+    }
+
+    /// Ends all processes at once.
+    pub fn kill(&mut self) {
+        self.send(Signal::KILL);
+    }
+
+    fn send(&self, signal: Signal) {
+        if let Some(group) = self.0 {
+            // The process group may have just ended.
+            let _ = kill_process_group(group, signal);
+        }
+    }
+}
+
+/// Describes the signal that has ended a process, in the words of Go's `os` package.
+pub(crate) fn signal_description(status: ExitStatus) -> Option<String> {
+    let name = match status.signal()? {
+        1 => "hangup",
+        2 => "interrupt",
+        3 => "quit",
+        4 => "illegal instruction",
+        6 => "aborted",
+        8 => "floating point exception",
+        9 => "killed",
+        11 => "segmentation fault",
+        13 => "broken pipe",
+        14 => "alarm clock",
+        15 => "terminated",
+        other => return Some(format!("signal: signal {other}")),
+    };
+
+    let core = if status.core_dumped() { " (core dumped)" } else { "" };
+    Some(format!("signal: {name}{core}"))
+}
+
+/// Creates the command that starts this program again.
+pub fn this_program() -> io::Result<std::process::Command> {
+    // This link still leads to the running version after a package upgrade.
+    let link = PathBuf::from("/proc/self/exe");
+    let program = if link.exists() { link } else { std::env::current_exe()? };
+
+    let mut command = std::process::Command::new(program);
+    command.arg0("serf");
+    Ok(command)
+}
+
+/// Ends this process when it exceeds this CPU time or memory.
+pub fn limit_this_process(seconds: u64, bytes: u64) {
+    for (resource, limit) in [(Resource::Cpu, seconds), (Resource::Data, bytes), (Resource::Core, 0)] {
+        // It fails if the limit is lower already.
+        let _ = setrlimit(resource, Rlimit { current: Some(limit), maximum: Some(limit) });
+    }
+}
+
+/// The CPU time that this process has used.
+pub fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
+}
+
+/// The resident memory of this process. It is 0 on systems without `/proc`.
+pub fn resident_bytes() -> u64 {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let field = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
+
+    let kib: u64 = field.unwrap_or_default().trim().parse().unwrap_or(0);
+    kib << 10
+}

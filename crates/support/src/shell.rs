@@ -1,0 +1,272 @@
+//! Runs commands of the operator with the shell: event handlers, checks, and the commands of templates and seeds.
+
+use std::collections::VecDeque;
+use std::future::pending;
+use std::io;
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::io::AsyncReadExt;
+use tokio::process::{Child, ChildStdout, Command};
+use tokio::time::{sleep, timeout};
+
+use crate::platform::process::{OwnedPipe, ProcessTree, SHELL, direct, shell, signal_description};
+use crate::platform::reaper::Reservation;
+use crate::text::{os_error, printable};
+
+/// Maximum number of bytes of output in an error message.
+const REPORTED_MAX: usize = 1024;
+
+/// The value of `SERFDOM_RPC_ADDR` for scripts. A program that embeds agents may have several, so it has none.
+static RPC_ADDR: OnceLock<String> = OnceLock::new();
+
+/// Passes the address of the process's agent to all later scripts. Only the first call has an effect.
+///
+/// `SERF_RPC_ADDR` stays as it is: with two agents on a machine, the scripts of one may rely on reaching the other.
+pub fn export_rpc_addr(address: String) {
+    let _ = RPC_ADDR.set(address);
+}
+
+/// Starts a script. Keep the reservation until the exit status has been read.
+pub fn spawn(script: &str, setup: impl FnOnce(&mut Command)) -> io::Result<(Child, Output, Reservation)> {
+    spawn_command(shell(script), setup)
+}
+
+fn spawn_command(
+    mut command: Command,
+    setup: impl FnOnce(&mut Command),
+) -> io::Result<(Child, Output, Reservation)> {
+    let (read_end, write_end) = io::pipe()?;
+    let pipe = ChildStdout::from_std(OwnedPipe::from(read_end).into())?;
+
+    // The output of a script can reach the log and other members.
+    command.env_remove("SERF_ENCRYPT_KEY").env_remove("SERF_IDENTITY");
+    if let Some(address) = RPC_ADDR.get() {
+        command.env("SERFDOM_RPC_ADDR", address);
+    }
+    command.stdout(write_end.try_clone()?).stderr(write_end);
+    setup(&mut command);
+
+    // `command` holds the agent's copies of the write end. Drop them, or the output never ends.
+    let child = command.spawn()?;
+    let reservation = Reservation::of(child.id());
+    Ok((child, Output { pipe, tail: VecDeque::new(), total: 0 }, reservation))
+}
+
+/// Runs a script until its shell exits. `file` is the value of `SERF_FILE`. Processes that the script leaves in
+/// the background continue. At the time limit, or if the future is dropped, all its processes are killed.
+/// The error is one line for the operator: how the script ended, and the end of its output.
+pub async fn run(script: &str, file: Option<&Path>, limit: Duration) -> Result<(), CommandError> {
+    let mut command = shell(script);
+    if let Some(file) = file {
+        command.env("SERF_FILE", file);
+    }
+    run_command(command, SHELL, limit).await
+}
+
+/// Like [`run`], for a program and its arguments. No shell interprets them.
+pub async fn run_program(args: &[String], limit: Duration) -> Result<(), CommandError> {
+    let name = args.first().map_or("", String::as_str);
+    let mut command = direct(name);
+    command.args(args.iter().skip(1));
+    run_command(command, &printable(name), limit).await
+}
+
+/// Runs a script, and returns its standard output of at most `size_max` bytes. At a limit, or if the future is dropped,
+/// all its processes are killed. The error is one line for the operator, with the end of the standard error.
+pub async fn output(script: &str, limit: Duration, size_max: usize) -> Result<Vec<u8>, CommandError> {
+    let setup = |command: &mut Command| {
+        ProcessTree::prepare(command.stdin(Stdio::null()).stdout(Stdio::piped()));
+    };
+    let (name, spawned) = match spawn(script, setup) {
+        // The container image has no shell.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let mut words = script.split_whitespace();
+            let mut command = direct(words.next().unwrap_or_default());
+            command.args(words);
+            (format!("{} without {SHELL}", program(script)), spawn_command(command, setup))
+        }
+        spawned => (SHELL.to_owned(), spawned),
+    };
+    let (mut leader, mut errors, _reservation) =
+        spawned.map_err(|source| CommandError::Start { name, source })?;
+    let stdout = leader.stdout.take();
+    let mut group = KillOnDrop { tree: ProcessTree::of(&leader), leader };
+
+    // The exit status is read last. Until then, the tree includes a background process that keeps the output open.
+    let finish = async {
+        let mut bytes = Vec::new();
+        if let Some(stdout) = stdout {
+            stdout.take(size_max as u64 + 1).read_to_end(&mut bytes).await?;
+        }
+        if bytes.len() > size_max {
+            return Err(CommandError::TooMuchOutput(size_max));
+        }
+        let status = group.leader.wait().await?;
+        if status.success() { Ok(bytes) } else { Err(CommandError::Exit(status)) }
+    };
+    let result = tokio::select! {
+        result = finish => result,
+        () = sleep(limit) => Err(CommandError::Timeout(limit)),
+        never = errors.read(REPORTED_MAX).then(|()| pending()) => never,
+    };
+    drop(group);
+
+    match result {
+        Ok(bytes) => Ok(bytes),
+        Err(cause) => Err(with_end_of_output(cause, errors).await),
+    }
+}
+
+/// How a command has failed. The text is one line for the operator.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    #[error("cannot start {name}: {}", os_error(.source))]
+    Start { name: String, source: io::Error },
+    #[error("{}", os_error(.0))]
+    Io(#[from] io::Error),
+    #[error("timed out after {0:?}")]
+    Timeout(Duration),
+    #[error("killed after more than {0} bytes of output")]
+    TooMuchOutput(usize),
+    #[error("{}", exit_description(*.0))]
+    Exit(ExitStatus),
+    /// One of the others, with the end of what the command has printed.
+    #[error("{cause}: {output}")]
+    WithOutput { cause: Box<Self>, output: String },
+}
+
+impl CommandError {
+    /// The exit code, if the command has one.
+    pub fn code(&self) -> Option<i32> {
+        match self {
+            Self::Exit(status) => status.code(),
+            Self::WithOutput { cause, .. } => cause.code(),
+            _ => None,
+        }
+    }
+}
+
+async fn run_command(command: Command, name: &str, limit: Duration) -> Result<(), CommandError> {
+    let setup = |command: &mut Command| {
+        ProcessTree::prepare(command.stdin(Stdio::null()));
+    };
+    let (leader, mut output, _reservation) = spawn_command(command, setup)
+        .map_err(|source| CommandError::Start { name: name.to_owned(), source })?;
+    let mut group = KillOnDrop { tree: ProcessTree::of(&leader), leader };
+
+    let status = tokio::select! {
+        status = group.leader.wait() => status?,
+        () = sleep(limit) => return Err(CommandError::Timeout(limit)),
+        never = output.read(REPORTED_MAX).then(|()| pending()) => never,
+    };
+    if status.success() {
+        // A daemon that the script has started would receive SIGPIPE from a closed pipe.
+        tokio::spawn(async move { output.read(0).await });
+        return Ok(());
+    }
+
+    Err(with_end_of_output(CommandError::Exit(status), output).await)
+}
+
+/// Appends the end of a script's output to the description of its failure, on one line.
+async fn with_end_of_output(cause: CommandError, mut output: Output) -> CommandError {
+    // A background process may keep the output open.
+    let _ = timeout(Duration::from_millis(100), output.read(REPORTED_MAX)).await;
+    let text = String::from_utf8_lossy(output.tail.make_contiguous());
+    let words: Vec<&str> = text.split_whitespace().collect();
+
+    if words.is_empty() {
+        cause
+    } else {
+        CommandError::WithOutput { cause: Box::new(cause), output: printable(&words.join(" ")) }
+    }
+}
+
+/// The processes of a script. Dropping this kills them, unless the leader's exit status has been read.
+struct KillOnDrop {
+    tree: ProcessTree,
+    leader: Child,
+}
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        if self.leader.id().is_some() {
+            self.tree.kill();
+        }
+    }
+}
+
+/// Standard output and standard error of a script, in their order.
+pub struct Output {
+    pipe: ChildStdout,
+    pub tail: VecDeque<u8>,
+    /// The size of the whole output.
+    pub total: u64,
+}
+
+impl Output {
+    /// Reads until all processes have closed the output. Keeps the last `kept` bytes in `tail`.
+    pub async fn read(&mut self, kept: usize) {
+        let mut buffer = vec![0; 4096];
+        while let Ok(len @ 1..) = self.pipe.read(&mut buffer).await {
+            self.total += len as u64;
+            self.tail.extend(&buffer[..len]);
+            self.tail.drain(..self.tail.len().saturating_sub(kept));
+        }
+    }
+}
+
+/// Describes how a failed script ended, in the words of Go's `os` package.
+pub fn exit_description(status: ExitStatus) -> String {
+    signal_description(status).unwrap_or_else(|| format!("exit status {}", status.code().unwrap_or_default()))
+}
+
+/// Returns the program that a command line runs, without assignments and arguments, which may be secret.
+/// Returns `sh` for a command line that is more complex.
+pub fn program(script: &str) -> &str {
+    let word = script.split_ascii_whitespace().find(|word| !is_assignment(word)).unwrap_or_default();
+    let name = word.split([';', '&', '|', '<', '>']).next().unwrap_or_default();
+    if is_plain_word(name) { name } else { "sh" }
+}
+
+fn is_assignment(word: &str) -> bool {
+    let Some((name, value)) = word.split_once('=') else { return false };
+    is_plain_word(name) && value.chars().all(|character| is_plain(character) || ":,@%=".contains(character))
+}
+
+fn is_plain_word(word: &str) -> bool {
+    !word.is_empty() && word.chars().all(is_plain)
+}
+
+/// Whether the character has no special meaning for the shell.
+fn is_plain(character: char) -> bool {
+    character.is_alphanumeric() || "_./+-".contains(character)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::program;
+
+    #[test]
+    fn program_of_command_line_shows_no_argument() {
+        for (script, shown) in [
+            ("/opt/deploy.sh --token=secret", "/opt/deploy.sh"),
+            ("TOKEN=secret URL=http://x:secret@y/ curl -s", "curl"),
+            ("true; echo secret", "true"),
+            ("cat>secret", "cat"),
+            ("TOKEN='a secret' ./run", "sh"),
+            ("TOKEN=secret;./run", "sh"),
+            ("TOKEN=secret", "sh"),
+            ("\"/opt/my secret\" x", "sh"),
+            ("run$SECRET", "sh"),
+            ("(secret)", "sh"),
+            ("", "sh"),
+        ] {
+            assert_eq!(program(script), shown, "{script}");
+        }
+    }
+}

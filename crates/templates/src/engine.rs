@@ -1,0 +1,102 @@
+//! Renders templates with `minijinja`: their source, their syntax, and how they print values.
+
+use minijinja::ErrorKind::InvalidOperation;
+use minijinja::syntax::SyntaxConfig;
+use minijinja::{AutoEscape, Environment, Error, Output, State, UndefinedBehavior, Value};
+use serde::{Deserialize, Serialize};
+use serfdom_discovery::tags::has_control_character;
+use serfdom_support::files;
+use serfdom_support::text::logged_name;
+
+use crate::errors::describe;
+use crate::filters;
+use crate::functions::{Ask, Input, context};
+use crate::limits::{LimitedOutput, OUTPUT_MAX, RECURSION_MAX};
+
+/// The input of the engine. Without a cluster, only the syntax is checked.
+pub(crate) type Job = (Source, Option<Input>);
+/// The output of the engine: the text, and whether it depends on round-trip times.
+pub(crate) type Rendered = (String, bool);
+
+/// The text of a template.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Source {
+    pub(crate) path: String,
+    text: String,
+    pub(crate) uses_round_trips: bool,
+}
+
+impl Source {
+    pub(crate) fn read(path: &str) -> Result<Self, String> {
+        let file = files::read_text(path.as_ref()).map_err(|error| error.to_string())?;
+        // A guessed encoding would change the characters in the result.
+        if file.encoding == serfdom::text::Encoding::Windows1252 {
+            return Err(format!("{path} is not UTF-8; save it as UTF-8"));
+        }
+        let text = file.text;
+        if text.trim().is_empty() {
+            return Err(format!("{path} is empty"));
+        }
+        Ok(Self { path: path.to_owned(), text, uses_round_trips: false })
+    }
+
+    /// A template cannot call a function without its name in the text.
+    pub(crate) fn mentions(&self, word: &str) -> bool {
+        self.text.contains(word)
+    }
+}
+
+/// Runs a job in this process, in at most this number of steps. The error has the file and the line.
+pub(crate) fn render(
+    (Source { path, text, .. }, cluster): Job,
+    ask: Ask,
+    steps: Option<u64>,
+) -> Result<Rendered, String> {
+    let describe = |error| describe(&path, &error);
+    let engine = environment(steps).map_err(describe)?;
+    let template = engine.template_from_named_str(&path, &text).map_err(describe)?;
+
+    let mut output = LimitedOutput::default();
+    if let Some(input) = cluster {
+        let rendered = template.render_captured_to(context(input, ask), &mut output);
+        if output.is_exceeded {
+            return Err(format!("{path}: the result is larger than {} MiB", OUTPUT_MAX >> 20));
+        }
+        rendered.map_err(describe)?;
+    }
+
+    let result = String::from_utf8(output.bytes).map_err(|error| format!("{path}: {error}"))?;
+    let names = template.undeclared_variables(false);
+    Ok((result, names.contains("rtt") || names.contains("nearest")))
+}
+
+fn environment<'a>(steps: Option<u64>) -> Result<Environment<'a>, Error> {
+    let (mut engine, mut syntax) = (Environment::new(), SyntaxConfig::builder());
+    engine.set_syntax(syntax.trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build()?);
+    engine.set_undefined_behavior(UndefinedBehavior::SemiStrict);
+    // Errors then name the undefined expression.
+    engine.set_debug(true);
+    engine.set_fuel(steps);
+    engine.set_recursion_limit(RECURSION_MAX);
+    // With escaping, the results of macros count as checked, so they may have several lines.
+    engine.set_auto_escape_callback(|_| AutoEscape::Custom("line".into()));
+    engine.set_formatter(print_on_one_line);
+    engine.set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
+    filters::register(&mut engine);
+    Ok(engine)
+}
+
+/// Prints a value. Other members choose names, tags and values, and a line break would let them add lines to the file.
+fn print_on_one_line(out: &mut Output<'_>, _: &mut State<'_, '_>, value: &Value) -> Result<(), Error> {
+    if let Some(text) = value.as_str().filter(|text| !value.is_safe() && has_control_character(text)) {
+        let remedy = if has_control_character(text.trim()) {
+            "correct it, or allow it with the filter 'multiline'"
+        } else {
+            "correct it, or strip it with the filter 'trim'"
+        };
+        let text = logged_name(text.as_bytes());
+        let message = format!("the value '{text}' has a line break or control character; {remedy}");
+        return Err(Error::new(InvalidOperation, message));
+    }
+    Ok(write!(out, "{value}")?)
+}

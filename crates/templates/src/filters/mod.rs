@@ -1,0 +1,103 @@
+//! The filters and tests that templates have in addition to MiniJinja's. Most follow those of Ansible.
+
+mod collections;
+mod json;
+mod numbers;
+mod regex;
+mod text;
+mod yaml;
+
+use minijinja::value::Kwargs;
+use minijinja::{Environment, Error, ErrorKind, State, Value};
+
+/// The filters of MiniJinja, which has no way to list them.
+const BUILT_IN: &str = "abs attr batch capitalize chain count default dictsort escape filesizeformat first format \
+    groupby indent items join last length lines list lower map max min pluralize pprint reject rejectattr replace \
+    reverse round safe select selectattr slice sort split string striptags sum title tojson trim truncate unique upper \
+    urlencode zip";
+
+/// Defines [`register`] and [`names`] from one list.
+macro_rules! filters {
+    ($($name:literal => $function:expr,)*) => {
+        /// Adds all filters and tests to an engine.
+        pub(crate) fn register(engine: &mut Environment<'_>) {
+            minijinja_contrib::add_to_environment(engine);
+            $(engine.add_filter($name, $function);)*
+            engine.add_test("contains", contains);
+            engine.add_test("match", regex::is_match);
+            engine.add_test("regex", regex::is_found);
+            engine.add_test("search", regex::is_found);
+        }
+
+        /// The names of all filters.
+        pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+            [$($name),*].into_iter().chain(BUILT_IN.split(' '))
+        }
+    };
+}
+
+filters! {
+    "b64decode" => text::b64decode,
+    "b64encode" => text::b64encode,
+    "basename" => text::basename,
+    "bool" => to_bool,
+    "combine" => collections::combine,
+    "dict2items" => collections::dict2items,
+    "difference" => collections::difference,
+    "dirname" => text::dirname,
+    "flatten" => collections::flatten,
+    "float" => numbers::float,
+    "from_json" => json::from_json,
+    "int" => numbers::int,
+    "intersect" => collections::intersect,
+    "items2dict" => collections::items2dict,
+    "mandatory" => mandatory,
+    "multiline" => Value::from_safe_string,
+    "quote" => text::quote,
+    "regex_escape" => regex::escape,
+    "regex_findall" => regex::find_all,
+    "regex_replace" => regex::replace,
+    "regex_search" => regex::search,
+    "shell_quote" => text::shell_quote,
+    "ternary" => ternary,
+    "to_json" => json::to_json,
+    "to_nice_json" => json::to_nice_json,
+    "to_nice_yaml" => yaml::to_nice_yaml,
+    "to_yaml" => yaml::to_yaml,
+    "union" => collections::union,
+}
+
+fn invalid(message: String) -> Error {
+    Error::new(ErrorKind::InvalidOperation, message)
+}
+
+/// Tags are text, so the words for false must not count as true.
+fn to_bool(state: &State<'_, '_>, value: &Value) -> Result<bool, Error> {
+    let word = value.as_str().unwrap_or_default().to_ascii_lowercase();
+    if matches!(word.as_str(), "false" | "no" | "off" | "0") {
+        return Ok(false);
+    }
+    minijinja::filters::bool(state, value)
+}
+
+fn mandatory(value: Value, message: Option<String>, options: Kwargs) -> Result<Value, Error> {
+    let message = message.or(options.get("msg")?);
+    options.assert_all_used()?;
+
+    if value.is_undefined() {
+        return Err(invalid(message.unwrap_or_else(|| "a mandatory value is undefined".into())));
+    }
+    Ok(value)
+}
+
+fn ternary(condition: Value, if_true: Value, if_false: Value, if_none: Option<Value>) -> Value {
+    match if_none {
+        Some(if_none) if condition.is_none() => if_none,
+        _ if condition.is_true() => if_true,
+        _ => if_false,
+    }
+}
+
+fn contains(state: &mut State<'_, '_>, container: Value, item: Value) -> Result<bool, Error> {
+    state.perform_test("in", &[item, container])
+}

@@ -1,0 +1,101 @@
+//! Keeps a group of files up to date: collects changes, runs the `then` command, and repeats what has failed.
+
+use std::time::Duration;
+
+use serfdom::proto::swim::Backoff;
+use serfdom_support::shell;
+use tokio::sync::{OnceCell, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::pending::{clear_pending, is_pending};
+use crate::{Cluster, Outcome, Template, TemplateError, TemplateSettings, WAIT_DEFAULT};
+
+/// Pause before a failed update is repeated. It doubles up to [`REFRESH_INTERVAL`].
+const RETRY_MIN: Duration = Duration::from_secs(1);
+/// Time between two updates of a template that uses round-trip times. They change without an event.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Updates the files of templates that have the same `then` command. Runs the command once if any of them has
+/// changed, or if it has failed before. Returns the outcome for each template.
+pub async fn update(group: &[Template], cluster: &impl Cluster) -> Vec<Outcome> {
+    let mut outcomes = Vec::new();
+    for template in group {
+        template.remove_leftovers().await;
+        outcomes.push(template.write(cluster).await);
+    }
+    let limit = group.iter().map(|it| it.settings.timeout.to_std()).max().unwrap_or_default();
+    let command_result = OnceCell::new();
+    for (template, outcome) in group.iter().zip(&mut outcomes) {
+        let TemplateSettings { to, then, .. } = &template.settings;
+        let file = (group.len() == 1).then(|| to.as_ref());
+        if !then.is_empty() && template.with_target(|to| Ok(is_pending(to))).await == Ok(true) {
+            let finished = match command_result.get_or_init(|| shell::run(then, file, limit)).await {
+                Ok(()) => template.with_target(clear_pending).await,
+                Err(error) => Err(TemplateError::Then(error.to_string())),
+            };
+            *outcome = outcome.clone().and(finished).map(|()| true);
+        }
+    }
+    outcomes
+}
+
+/// Calls [`update`] at the start and after changes, until the sender of `changes` is dropped. An update that has
+/// begun is completed. `report` receives each outcome, and whether it is news that is worth a log line.
+///
+/// A change of reachability ends the wait for further changes, because requests fail meanwhile. The command still runs
+/// at most once per `wait`. A `wait` above the default shows that the command is costly, and is never shortened.
+pub async fn follow(
+    group: &[Template],
+    cluster: &impl Cluster,
+    mut changes: watch::Receiver<()>,
+    mut report: impl FnMut(&Template, &Outcome, bool),
+) {
+    let wait = group.iter().map(|it| it.settings.wait.to_std()).min().unwrap_or_default();
+    let wait_max = group.iter().map(|it| it.settings.wait_max.to_std()).min().unwrap_or_default().max(wait);
+    let uses_round_trips = group.iter().any(|it| it.source.as_ref().is_ok_and(|it| it.uses_round_trips));
+    let mut previous = Vec::new();
+    let mut retries = Backoff::new(RETRY_MIN, REFRESH_INTERVAL);
+    let mut reachability = cluster.reachability_changes();
+    let mut earliest_update = Instant::now();
+    loop {
+        let quiet = async {
+            while wait > WAIT_DEFAULT || cluster.reachability_changes() == reachability {
+                let Ok(Ok(())) = timeout(wait, changes.changed()).await else { return };
+            }
+            sleep_until(earliest_update).await;
+        };
+        let _ = timeout(wait_max, quiet).await;
+        if changes.has_changed().is_err() {
+            return;
+        }
+
+        reachability = cluster.reachability_changes();
+        let outcomes = update(group, cluster).await;
+        if outcomes.iter().any(|outcome| *outcome != Ok(false)) {
+            earliest_update = Instant::now() + wait.min(WAIT_DEFAULT);
+        }
+
+        for (n, (template, outcome)) in group.iter().zip(&outcomes).enumerate() {
+            report(template, outcome, previous.get(n).is_none_or(|previous| is_news(previous, outcome)));
+        }
+
+        let pause = if outcomes.iter().any(Result::is_err) {
+            Some(retries.next_pause())
+        } else {
+            retries.reset();
+            uses_round_trips.then_some(REFRESH_INTERVAL)
+        };
+        previous = outcomes;
+        let _ = timeout(pause.unwrap_or(Duration::MAX), changes.changed()).await;
+    }
+}
+
+fn is_news(previous: &Outcome, outcome: &Outcome) -> bool {
+    // The output of a command often has a time or a process ID, which differs in each run.
+    let text = |error: &TemplateError| error.to_string().replace(char::is_numeric, "");
+    match (previous, outcome) {
+        (Ok(_), Ok(has_changed)) => *has_changed,
+        (Err(old), Err(new @ (TemplateError::Check(_) | TemplateError::Then(_)))) => text(old) != text(new),
+        _ => previous != outcome,
+    }
+}

@@ -1,0 +1,149 @@
+//! Members and instances as a template sees them.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use minijinja::Value;
+use minijinja::value::{Enumerator, Object};
+use serfdom_discovery::locality::{Group, Locality, SITE_TAG, ZONE_TAG};
+use serfdom_discovery::outages::Outage;
+use serfdom_discovery::service::Service;
+use serfdom_discovery::tags::parse_port;
+use serfdom_support::text::{printable, rfc3339};
+
+use crate::query::{InstanceRow, MemberRow};
+use crate::view::Entry;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Member {
+    pub(crate) entry: Entry,
+    pub(crate) is_available: bool,
+    pub(crate) outage: Option<Outage>,
+    rtt: Option<Duration>,
+    /// The tags are converted once, because nested loops read them very often.
+    tags: OnceLock<Value>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Instance {
+    member: Arc<Member>,
+    service: Service,
+    status: String,
+    is_available: bool,
+}
+
+impl Member {
+    pub(crate) fn new(MemberRow { entry, outage }: MemberRow, rtt: Option<Duration>) -> Arc<Self> {
+        Arc::new(Self { is_available: entry.is_available(), entry, outage, rtt, tags: OnceLock::new() })
+    }
+}
+
+impl Instance {
+    pub(crate) fn new(row: InstanceRow, rtt: Option<Duration>) -> Self {
+        let InstanceRow { member, service, status, is_available } = row;
+        Self { member: Member::new(member, rtt), service, status, is_available }
+    }
+}
+
+/// The round-trip time to a member, or to the member of an instance.
+pub(crate) fn round_trip_to(value: &Value) -> Option<Duration> {
+    match value.downcast_object_ref::<Instance>() {
+        Some(instance) => instance.member.rtt,
+        None => value.downcast_object_ref::<Member>()?.rtt,
+    }
+}
+
+/// What decides whether a member or an instance is local.
+pub(crate) struct Placement {
+    /// The name of the service in lower case. It is empty for a member.
+    pub(crate) service: String,
+    /// The smallest group that includes it.
+    pub(crate) group: Group,
+    /// Whether it is available and reachable.
+    pub(crate) is_passing: bool,
+}
+
+/// `None` for a value that is neither a member nor an instance.
+pub(crate) fn placement(value: &Value, locality: &Locality) -> Option<Placement> {
+    let on_member = |member: &Member, service: String, is_available: bool| {
+        let tag = |key: &str| member.entry.tags.get(key).map(String::as_str);
+        let group = locality.group_of_tags(tag(SITE_TAG), tag(ZONE_TAG));
+        Placement { service, group, is_passing: is_available && member.outage.is_none() }
+    };
+
+    if let Some(instance) = value.downcast_object_ref::<Instance>() {
+        return Some(on_member(&instance.member, instance.service.lower_name(), instance.is_available));
+    }
+    let member = value.downcast_object_ref::<Member>()?;
+    Some(on_member(member, String::new(), member.is_available))
+}
+
+/// Whether [`round_trip_to`] applies to a value.
+pub(crate) fn is_on_a_member(value: &Value) -> bool {
+    value.downcast_object_ref::<Instance>().is_some() || value.downcast_object_ref::<Member>().is_some()
+}
+
+impl Object for Member {
+    fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
+        let entry = &self.entry;
+        let endpoint = |port| SocketAddr::new(entry.ip, port).to_string();
+        Some(match key.as_str()? {
+            "name" => entry.name.as_str().into(),
+            "hostname" => entry.hostname.as_str().into(),
+            "addr" => entry.ip.to_string().into(),
+            "status" => entry.status.as_str().into(),
+            "available" => self.is_available.into(),
+            "unreachable" => self.outage.is_some().into(),
+            "unreachable_since" => rfc3339(self.outage.as_ref()?.rank.since).into(),
+            "unreachable_reason" => printable(&self.outage.as_ref()?.reason).into(),
+            "tags" => self.tags.get_or_init(|| Value::from_pairs(&entry.tags)).clone(),
+            "endpoint" => endpoint(parse_port(entry.tags.get("port")?)?).into(),
+            key => endpoint(entry.port(key.strip_prefix("endpoint_")?)?).into(),
+        })
+    }
+
+    fn enumerate(self: &Arc<Self>) -> Enumerator {
+        Enumerator::Str(&["name", "hostname", "addr", "status", "available", "tags"])
+    }
+}
+
+impl Object for Instance {
+    fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
+        let service = &self.service;
+        let ip = self.member.entry.ip;
+        Some(match key.as_str()? {
+            "name" => service.safe_name().into(),
+            "id" => service.safe_id().into(),
+            "raw_name" => service.name.as_str().into(),
+            "raw_id" => service.id.as_str().into(),
+            "raw_addr" => service.address_text().into(),
+            "ip" => service.details().host.is_empty().then(|| service.address_on(ip)).into(),
+            "node" => Value::from_dyn_object(self.member.clone()),
+            "addr" => service.address_on(ip).into(),
+            "port" => service.port().into(),
+            "endpoint" => service.endpoint_on(ip).unwrap_or_else(|| service.address_on(ip)).into(),
+            "weight" => service.weight.into(),
+            "tags" => service.tags.iter().map(|tag| tag.as_str()).collect(),
+            "meta" => Value::from_pairs(service.meta.iter()),
+            "status" => self.status.as_str().into(),
+            "available" => self.is_available.into(),
+            _ => return None,
+        })
+    }
+
+    fn enumerate(self: &Arc<Self>) -> Enumerator {
+        Enumerator::Str(&[
+            "name",
+            "id",
+            "node",
+            "addr",
+            "port",
+            "weight",
+            "tags",
+            "meta",
+            "status",
+            "available",
+        ])
+    }
+}
