@@ -279,7 +279,7 @@ impl Node {
         self.layer.awaits_values()
     }
 
-    /// Whether the values are confirmed, or [possibly stale](state::Status::is_possibly_stale).
+    /// Whether the values are confirmed, or [possibly stale](../state::Status::is_possibly_stale).
     #[doc(hidden)]
     pub fn serves_values(&self) -> bool {
         self.layer.serves_values()
