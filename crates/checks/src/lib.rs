@@ -1,10 +1,11 @@
-//! The attempts of checks. `settings` reads the agent's own format, and `config::consul` that of Consul.
+//! The attempts of checks. `settings` reads the agent's own format, and `serfdom_config::consul` that of Consul.
 //!
 //! **This crate is internal, and any release may change it.** Use `serfdom-agent` instead.
 #![allow(
     missing_docs,
     missing_debug_implementations,
     clippy::missing_errors_doc,
+    rustdoc::private_intra_doc_links,
     reason = "only the other crates of Serfdom use these items"
 )]
 

@@ -6,6 +6,7 @@
     missing_docs,
     missing_debug_implementations,
     clippy::missing_errors_doc,
+    rustdoc::private_intra_doc_links,
     reason = "only the other crates of Serfdom use these items"
 )]
 

@@ -1,10 +1,11 @@
-//! The HTTP API, which `docs/reference/http-api.md` describes. Its server also carries the routes of [`serfdom_consul`].
+//! The HTTP API, which `docs/reference/http-api.md` describes. Its server also carries the routes of `serfdom-consul`.
 //!
 //! **This crate is internal, and any release may change it.** Use `serfdom-agent` instead.
 #![allow(
     missing_docs,
     missing_debug_implementations,
     clippy::missing_errors_doc,
+    rustdoc::private_intra_doc_links,
     reason = "only the other crates of Serfdom use these items"
 )]
 #![allow(unused_qualifications, reason = "the code that `utoipa::path` generates has them")]

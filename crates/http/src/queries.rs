@@ -111,9 +111,9 @@ pub(crate) struct RunningQuery {
 impl RunningQuery {
     pub(crate) async fn send(cx: &Context, request: QueryRequest) -> ApiResult<Self> {
         let name = request.name.clone();
-        let query = request.into_query()?;
+        let sending = cx.access().admit::<SendQuery>(request.into_query()?).map_err(failed)?;
         let active = cx.slot.hold(Resource::Query).map_err(try_later)?;
-        let replies = cx.access().run::<SendQuery>(query).await.map_err(failed)?;
+        let replies = sending.await.map_err(failed)?;
         Ok(Self { name, replies, active })
     }
 

@@ -80,7 +80,7 @@ impl Snapshot {
         Self::with_state(members, outages, Arc::new(state))
     }
 
-    /// A cluster with the services and values of a [`StateReader`](serfdom_agent::remote::StateReader).
+    /// A cluster with the services and values of a [`StateReader`](crate::state_reader::StateReader).
     #[must_use]
     pub fn with_state(members: &view::Catalog, outages: &Outages, state: Arc<SharedState>) -> Self {
         let node = |entry: &Entry| {

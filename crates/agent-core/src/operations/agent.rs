@@ -93,13 +93,13 @@ impl Execute for Diagnose {
 }
 
 impl Execute for WatchLog {
-    fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
-        Ok(access.require(Need::RpcAuth)?)
+    fn authorize(access: &Access, level: &Self::Request) -> Outcome<()> {
+        access.require(Need::RpcAuth)?;
+        level_of(level).map(drop)
     }
 
     async fn execute(caller: Caller, level: Self::Request) -> Outcome<Self::Response> {
-        let level = parse_level(&level).map_err(|_| Failure::UnknownLogLevel(level.to_uppercase()))?;
-        Ok(caller.core.watch_log(level)?)
+        Ok(caller.core.watch_log(level_of(&level)?)?)
     }
 }
 
@@ -122,4 +122,8 @@ impl Execute for RenderTemplate {
     async fn execute(caller: Caller, name: Self::Request) -> Outcome<Self::Response> {
         Ok(caller.core.render(&name).await?)
     }
+}
+
+fn level_of(name: &str) -> Outcome<log::Level> {
+    parse_level(name).map_err(|_| Failure::UnknownLogLevel(name.to_uppercase()))
 }

@@ -39,6 +39,15 @@ impl Access {
         async { O::execute(caller?, request).await }
     }
 
+    /// Like [`Self::run`], but a refusal returns at once, before the server reserves anything for the request.
+    pub fn admit<O: Execute>(
+        &self,
+        request: O::Request,
+    ) -> Outcome<impl Future<Output = Outcome<O::Response>> + Send + use<O>> {
+        O::authorize(self, &request)?;
+        Ok(O::execute(self.caller(), request))
+    }
+
     fn caller(&self) -> Caller {
         Caller { core: self.core().clone(), errors: self.check_errors(), token: self.token() }
     }

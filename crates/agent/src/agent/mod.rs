@@ -45,7 +45,7 @@ const LEAVE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 /// and prints nothing, so one process can run many agents. It logs through the [`log`] crate. `serf monitor` therefore
 /// receives an error from it; [`run`](crate::run) starts an agent with a log of its own.
 ///
-/// Templates are rendered in this process, unless its `main` calls [`enable_workers`](serfdom_templates::enable_workers).
+/// Templates are rendered in this process, unless its `main` calls [`enable_workers`](crate::templates::enable_workers).
 ///
 /// Dropping the handle stops the agent in the background, without a leave.
 ///

@@ -13,6 +13,7 @@ use serfdom_agent_core::core::{Core, Removal};
 use serfdom_agent_core::history::CheckErrors;
 use serfdom_agent_core::operations::access::Access;
 use serfdom_agent_core::operations::agent::{ChangeTags, Diagnose, ForceLeave, Join, ManageKeys};
+use serfdom_agent_core::operations::error::Failure;
 use serfdom_agent_core::operations::events::{FireEvent, NewEvent};
 use serfdom_client::message::{
     CallEnvelope, Coordinate, DoctorRequest, DoctorResponse, EventRequest, ForceLeaveRequest,
@@ -179,6 +180,10 @@ pub(super) async fn keys(access: &Access, seq: u64, command: KeyCommand) -> Resp
     let is_change = command.is_change();
     let (error, KeyOutcome { report, warnings }) = match access.run::<ManageKeys>(command).await {
         Ok(outcome) => (outcome.report.check().err().map(|error| error.to_string()), outcome),
+        Err(refusal @ Failure::Refused(_)) => {
+            let response = reply_with(seq, refusal.to_string(), &KeyResponse::default());
+            return ResponseWithWarnings { response, warnings: None };
+        }
         Err(error) => {
             (Some(error.to_string()), KeyOutcome { report: KeyReport::new(0), warnings: Vec::new() })
         }

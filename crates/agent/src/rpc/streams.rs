@@ -149,10 +149,11 @@ impl Streams {
 
     /// The stream begins with the latest lines.
     pub(super) async fn open_log(&mut self, seq: u64, level: String) -> Result<Opened, StreamError> {
-        let lines = self.client.access.run::<WatchLog>(level).await?;
+        let watching = self.client.access.admit::<WatchLog>(level)?;
         if self.monitor.as_ref().is_some_and(|monitor| !monitor.handle.is_closed()) {
             return Err(StreamError::MonitorExists);
         }
+        let lines = watching.await?;
 
         let (handle, stream) = Stream::new(&self.client, seq);
         self.monitor = Some(Monitor { seq, handle });
@@ -165,13 +166,15 @@ impl Streams {
 
     /// Sends a query. The stream has the replies until the query ends, or until the client disconnects.
     pub(super) async fn open_query(&self, seq: u64, request: QueryRequest) -> Result<Opened, StreamError> {
+        // Clients rely on the `done` record at the timeout, not before.
+        let query = queries::from_request(request)?.until_timeout();
+        let sending = self.client.access.admit::<SendQuery>(query)?;
+
         let permit = self.query_permits.clone().try_acquire_owned();
         let permit = permit.map_err(|_| StreamError::ClientQueryLimit)?;
         let held = self.slot.hold(Resource::Query).map_err(StreamError::ServerQueryLimit)?;
 
-        // Clients rely on the `done` record at the timeout, not before.
-        let query = queries::from_request(request)?.until_timeout();
-        let replies = self.client.access.run::<SendQuery>(query).await?;
+        let replies = sending.await?;
 
         let client = self.client.clone();
         Ok(Opened(Box::pin(async move {
