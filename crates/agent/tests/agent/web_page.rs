@@ -17,7 +17,7 @@ fn all_scripts_and_style_sheets_are_served_without_the_token() {
     assert_eq!(get(&http, "/v1/summary").status, 401);
     assert_eq!(get(&http, "/page/missing.js").error(), "the web page has no file \"missing.js\"");
 
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/api/http/page");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../http/src/page");
     for folder in ["", "styles/", "views/"] {
         for entry in fs::read_dir(root.join(folder)).expect("a folder") {
             let name = entry.expect("an entry").file_name().into_string().expect("UTF-8");
