@@ -228,6 +228,12 @@ pub enum Command {
         /// The missing right.
         error: TrustError,
     },
+    /// Ends each running join that another node has answered, so that a silent peer does not delay it.
+    #[doc(hidden)]
+    EndAnsweredJoins,
+    /// Nobody waits for this join or request any more, so it must not hold up others. It still ends with a result.
+    #[doc(hidden)]
+    Abandon(CommandId),
 }
 
 /// The result of a command.

@@ -153,6 +153,9 @@ pub struct Config {
     /// The version that an agent announces. Empty for none.
     #[doc(hidden)]
     pub agent_version: String,
+    /// For an embedded node: the calls that it answers, and its [run ID](crate::serf::Member::run_id).
+    #[doc(hidden)]
+    pub embedded: Option<(Calls, u64)>,
     /// The whole state of this node from its first moment: the part, the key and the value of each pair.
     #[doc(hidden)]
     pub first_member_state: Option<Vec<(u8, String, Vec<u8>)>>,
@@ -211,6 +214,7 @@ impl Config {
             trust_audit: false,
             policies: Policies::default(),
             accepts_calls: false,
+            embedded: None,
             keys_locked: false,
             agent_version: String::new(),
             first_member_state: None,
@@ -319,11 +323,29 @@ pub enum ConfigError {
     Trust(#[from] TrustError),
 }
 
+/// The calls of agents that an embedded node answers. Each level includes the lower ones.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Calls {
+    None = 0,
+    /// Drains and weights.
+    Maintenance = 1,
+    /// The steps of a key rotation and of a revocation.
+    Keys = 2,
+}
+
+impl Calls {
+    /// Begins the body of a call to an embedded node, whose other requests belong to its program.
+    pub const PREFIX: &[u8] = b"\xc1serfdom-call\xc1";
+}
+
 #[cfg(test)]
 mod tests {
+    use alloc::string::ToString;
+
     use super::*;
     use crate::swim::Address;
-    use alloc::string::ToString;
 
     fn config(name: &str) -> Config {
         Config::new(crate::swim::Config::lan(name.into(), Address::new(&[10, 0, 0, 1], 7946)))

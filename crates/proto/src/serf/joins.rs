@@ -3,10 +3,10 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use crate::serf::command::Failure;
+use crate::serf::command::{Failure, Outcome};
 use crate::serf::context::Context;
 use crate::serf::delivery::cutoff::OldEvents;
-use crate::swim::{CommandId, ListId, Peer};
+use crate::swim::{CommandId, Instant, ListId, Peer};
 
 /// Most joins that wait for the running one. Without a limit, a program that repeats joins to unreachable
 /// addresses would keep this node busy for hours after the program has given up.
@@ -40,6 +40,10 @@ pub(crate) struct Joins {
     running: Option<OldEvents>,
     waiting: VecDeque<JoinRequest>,
     has_joined: bool,
+    /// The task of the running join, if its caller is gone. It makes way as soon as another join waits.
+    abandoned: Option<CommandId>,
+    /// The exchanges of a join that ends early can continue until then, and must treat old events as it would.
+    lingering: Option<(OldEvents, Instant)>,
 }
 
 impl Joins {
@@ -77,9 +81,37 @@ impl Joins {
         None
     }
 
+    /// Prepares an early end of the running join.
+    pub(crate) fn linger(&mut self, cx: &Context) {
+        if let Some(old_events) = self.running {
+            self.lingering = Some((old_events, cx.now() + cx.config().gossip.stream_timeout));
+        }
+    }
+
+    /// Like [`Self::running`], and also for a join that has ended early.
+    pub(crate) fn old_events(&self, now: Instant) -> Option<OldEvents> {
+        self.running
+            .or_else(|| self.lingering.filter(|(_, end)| now <= *end).map(|(old_events, _)| old_events))
+    }
+
+    /// Drops a waiting join. `task` is present if the join is running instead.
+    pub(crate) fn abandon(&mut self, cx: &mut Context, id: CommandId, task: Option<CommandId>) {
+        self.abandoned = task.or(self.abandoned);
+        if let Some(at) = self.waiting.iter().position(|request| request.joiner == Joiner::Command(id)) {
+            self.waiting.remove(at);
+            cx.complete(id, Outcome::Joined { contacted: Vec::new(), failed: Vec::new() });
+        }
+    }
+
+    /// The task of an abandoned join that holds up another one.
+    pub(crate) fn take_obstacle(&mut self) -> Option<CommandId> {
+        self.abandoned.take_if(|_| !self.waiting.is_empty())
+    }
+
     /// Ends the running join. Returns the one that runs next.
     pub(crate) fn advance(&mut self, cx: &mut Context) -> Option<JoinRequest> {
         self.running = None;
+        self.abandoned = None;
         while let Some(waiting) = self.waiting.pop_front() {
             if let Some(next) = self.request(cx, waiting) {
                 return Some(next);

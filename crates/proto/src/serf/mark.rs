@@ -4,13 +4,14 @@
 //! The mark has two bytes of magic and one byte of capability bits. HashiCorp's agents ignore it, but pass it
 //! on with the tags. So it reaches all members, and disappears when another program takes over the name.
 //!
-//! The version of an agent precedes the mark, followed by its length in one byte.
+//! The version of an agent precedes the mark, followed by its length in one byte. An embedded node has [`EMBEDDED`] in
+//! that place, the level of the calls that it answers, and the ID of its run.
 
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::serf::config::Config;
+use crate::serf::config::{Calls, Config};
 use crate::serf::member::Member;
 use crate::serf::sites::{SITE_TAG, read_tag};
 use crate::serf::tags::{self, META_MAX, Tags, TagsTooLong};
@@ -32,6 +33,9 @@ const VERSION: u8 = 16;
 const SITE: u8 = 32;
 /// The node has a credential, and keeps records.
 const RECORDS: u8 = 64;
+/// No version begins with this byte, so earlier releases find none.
+const EMBEDDED: u8 = 0xff;
+
 /// The only agent that accepts calls without [`LINEAGE`]. It announces no version.
 const FIRST_AGENT: &str = "0.1.0";
 /// In older versions of the Serf protocol, all bytes of the meta data are the role.
@@ -58,7 +62,9 @@ pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong>
         return Ok(meta);
     };
 
-    let version = config.agent_version.as_bytes();
+    let embedded =
+        config.embedded.map(|(calls, run)| [&[EMBEDDED, calls as u8][..], &run.to_be_bytes()].concat());
+    let version = embedded.as_deref().unwrap_or(config.agent_version.as_bytes());
     if let Ok(len @ 1..) = u8::try_from(version.len())
         && version.len() < room
     {
@@ -97,6 +103,10 @@ fn is_wanted(config: &Config) -> bool {
 /// The warning for a node whose meta data has no room for the mark.
 pub(super) fn warning(config: &Config, meta: &[u8]) -> Option<String> {
     let (len, max) = (meta.len(), META_MAX - MAGIC.len() - 1);
+    if config.embedded.is_some() && has_state(meta) && split(meta).1.is_none() {
+        return Some("the tags leave no room for the run ID of this node, so operators cannot drain it or include it in a \
+             revocation: shorten them to 498 bytes".into());
+    }
     (is_wanted(config) && !has_state(meta)).then(|| {
         format!(
             "the tags take {len} bytes, so this node cannot mark members as unreachable or exchange \
@@ -141,6 +151,22 @@ impl<I, A> Member<I, A> {
     #[doc(hidden)]
     pub fn accepts_calls(&self) -> bool {
         has(&self.meta, CALLS)
+    }
+
+    /// A random number that an embedded node chooses at its start. If it changes, the program has restarted and lost
+    /// what it had in memory, even if it was too quick to be declared failed.
+    ///
+    /// `None` for agents, for releases up to 0.2.0, and if the tags take more than 498 bytes.
+    pub fn run_id(&self) -> Option<u64> {
+        let [EMBEDDED, _, id @ ..] = split(&self.meta).1? else { return None };
+        id.first_chunk().copied().map(u64::from_be_bytes)
+    }
+
+    /// Whether the member is an agent, or an embedded node that answers these calls of agents.
+    #[doc(hidden)]
+    pub fn answers(&self, calls: Calls) -> bool {
+        self.accepts_calls()
+            || matches!(split(&self.meta).1, Some([EMBEDDED, level, ..]) if *level >= calls as u8)
     }
 
     /// The version of Serfdom's agent that the member runs. `None` for other programs, and if its tags leave no room.

@@ -81,7 +81,7 @@ mod tests;
 
 pub use command::{Command, Failure, Outcome};
 pub use condition::{Cause, Condition, Transition, TransitionKind};
-pub use config::{Config, ConfigError, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
+pub use config::{Calls, Config, ConfigError, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 pub use coordinate::Coordinate;
 pub use event::{Event, MemberEvent, MemberEventKind, UserEvent};
 pub use keys::operation::KeyOperation;

@@ -83,6 +83,12 @@ pub enum Command {
     /// its own calls the highest command numbers.
     #[doc(hidden)]
     Seeds(u64, SeedCommand),
+    /// Ends each running join that another node has answered, so that a silent peer does not delay it.
+    #[doc(hidden)]
+    EndAnsweredJoins,
+    /// Ends a join with its results so far.
+    #[doc(hidden)]
+    EndJoin(CommandId),
 }
 
 /// A change of the keyring.

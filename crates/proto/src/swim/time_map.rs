@@ -60,6 +60,10 @@ impl<K: Ord + Clone, V> TimeMap<K, V> {
         removed
     }
 
+    pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
+        self.by_key.values().map(|(_, value)| value)
+    }
+
     /// The entry with the earliest time.
     pub(crate) fn first(&self) -> Option<(Instant, &K)> {
         self.by_time.first_key_value().map(|((time, _), key)| (*time, key))

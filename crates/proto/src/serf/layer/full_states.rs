@@ -100,7 +100,7 @@ impl Layer {
     /// The local clocks must have witnessed those of the state before.
     fn update_cutoff(&mut self, state: &PushPull<'_>, listing: Listing, exchange: Exchange) {
         let peer = PeerHistory::new(state, listing, self.clocks());
-        if self.cutoff.decide(&peer, exchange, self.joins.running()) {
+        if self.cutoff.decide(&peer, exchange, self.joins.old_events(self.cx.now())) {
             self.persistence.record_cutoff(&self.cutoff);
         }
 

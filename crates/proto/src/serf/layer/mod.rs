@@ -328,6 +328,24 @@ impl Layer {
         self.joins.advance(&mut self.cx)
     }
 
+    /// `join` is the task of the command, if it is a running join.
+    pub(crate) fn abandon(&mut self, id: CommandId, join: Option<CommandId>) {
+        self.joins.abandon(&mut self.cx, id, join);
+        self.requests.abandon(&mut self.cx, id);
+    }
+
+    pub(crate) fn let_join_linger(&mut self) {
+        self.joins.linger(&self.cx);
+    }
+
+    pub(crate) fn take_abandoned_join(&mut self) -> Option<CommandId> {
+        self.joins.take_obstacle()
+    }
+
+    pub(crate) fn requests(&self) -> &Requests {
+        &self.requests
+    }
+
     pub(crate) fn cancel_joins(&mut self) {
         self.joins.cancel(&mut self.cx);
     }

@@ -486,6 +486,11 @@ impl Node {
             Command::Join { id, peers, ignore_old } => {
                 self.request_join(Joiner::Command(id), peers, ignore_old);
             }
+            Command::Abandon(id) => {
+                self.layer.abandon(id, self.tasks.of_join(id));
+                self.end_abandoned_join();
+            }
+            Command::EndAnsweredJoins => self.end_join_early(swim::Command::EndAnsweredJoins),
             Command::Leave { id } => self.begin_leave(id),
             Command::Shutdown { id } => self.shut_down(id),
             Command::CloseQuery { id } => self.layer.close_query(id),
@@ -566,6 +571,18 @@ impl Node {
         if let Some(join) = self.layer.request_join(JoinRequest { joiner, peers, old_events }) {
             self.start_push_pull(Task::Join(join.joiner), join.peers);
         }
+        self.end_abandoned_join();
+    }
+
+    fn end_join_early(&mut self, command: swim::Command) {
+        self.layer.let_join_linger();
+        self.run_gossip_command(command);
+    }
+
+    fn end_abandoned_join(&mut self) {
+        if let Some(task) = self.layer.take_abandoned_join() {
+            self.end_join_early(swim::Command::EndJoin(task));
+        }
     }
 
     fn report_result(&mut self, id: CommandId, result: Result<(), Failure>) {
@@ -585,6 +602,7 @@ impl Node {
             NodeState::Leaving => self.leave.add_command(id),
             NodeState::Alive => {
                 self.leave.add_command(id);
+                self.leave.begin(self.layer.context());
                 let intent = self.layer.begin_leave();
                 if self.table().has_alive_peers(self.name()) && self.fits_in_datagram(&intent) {
                     self.start_broadcast(Task::LeaveIntent, &intent);
@@ -676,8 +694,12 @@ impl Node {
 
     fn start_gossip_command(&mut self, task: Task, command: impl FnOnce(CommandId) -> swim::Command) {
         let id = self.tasks.insert(task, None);
+        self.run_gossip_command(command(id));
+    }
+
+    fn run_gossip_command(&mut self, command: swim::Command) {
         let now = self.cx().now();
-        self.gossip.handle(now, Input::Command(command(id)), &mut *self.layer);
+        self.gossip.handle(now, Input::Command(command), &mut *self.layer);
     }
 
     fn start_push_pull(&mut self, task: Task, peers: Vec<Peer>) {
@@ -805,7 +827,8 @@ impl Node {
 
     /// The next deadline of the Serf layer.
     fn next_deadline(&self) -> Option<Deadline> {
-        let leave = self.leave.next_deadline(self.cx());
+        let responses = self.leave.awaits_responses_until(self.cx(), self.layer.requests());
+        let leave = responses.or_else(|| self.leave.next_deadline(self.cx()));
         let next_task = self.tasks.next_timeout().into_iter().chain(leave).min();
         self.layer.next_deadline(next_task)
     }
@@ -853,8 +876,11 @@ impl Node {
         for id in self.cx_mut().queues.finished() {
             self.broadcast_ended(id);
         }
-        // Peers fetch nothing from a member that has left.
-        if !self.layer.replica().is_handing_over() && self.leave.take_intent_end() {
+        // Peers fetch nothing from a member that has left, and stop waiting for its responses.
+        if !self.layer.replica().is_handing_over()
+            && self.leave.awaits_responses_until(self.cx(), self.layer.requests()).is_none()
+            && self.leave.take_intent_end()
+        {
             self.start_gossip_leave();
         }
 

@@ -10,7 +10,7 @@ use crate::swim::{Address, Peer};
 const OPEN_MAX: usize = 256;
 /// Most open streams to one address. A silent member then delays no other one.
 const OPEN_PER_PEER_MAX: usize = 16;
-/// Most messages that wait for a stream.
+/// Most messages for one peer that wait for a stream; see [`is_within_share`].
 const WAITING_MAX: usize = 4096;
 /// Most bytes of the messages that wait or are being written.
 const BYTES_MAX: usize = 128 << 20;
@@ -45,7 +45,20 @@ pub(crate) struct Streams {
 impl Streams {
     /// Queues a message. Returns false if a limit is reached.
     pub(crate) fn push(&mut self, message: StreamMessage) -> bool {
-        if self.waiting.len() >= WAITING_MAX || self.bytes + message.bytes.len() > BYTES_MAX {
+        let own = || self.waiting.iter().filter(|other| other.to.addr == message.to.addr);
+        // The open streams count for every peer.
+        let own_bytes = || {
+            self.bytes
+                - self
+                    .waiting
+                    .iter()
+                    .filter(|other| other.to.addr != message.to.addr)
+                    .map(|other| other.bytes.len())
+                    .sum::<usize>()
+        };
+        if !is_within_share(1, || own().count(), self.waiting.len(), WAITING_MAX)
+            || !is_within_share(message.bytes.len(), own_bytes, self.bytes, BYTES_MAX)
+        {
             return false;
         }
 
@@ -98,6 +111,12 @@ impl Streams {
     fn has_room(&self, to: &Address) -> bool {
         self.open < OPEN_MAX && self.open_per_peer.get(to).is_none_or(|open| *open < OPEN_PER_PEER_MAX)
     }
+}
+
+/// Whether a peer that holds `own` of the `total` may have `more`. One peer can reach `max`, and all together twice that.
+/// Each leaves as much free as it holds, so stuck peers cannot use up what the others need.
+pub(crate) fn is_within_share(more: usize, own: impl FnOnce() -> usize, total: usize, max: usize) -> bool {
+    total + more <= max || (total + more) + (own() + more) <= 2 * max
 }
 
 #[cfg(test)]

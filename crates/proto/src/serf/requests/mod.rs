@@ -14,6 +14,7 @@ use crate::serf::context::Context;
 use crate::serf::event::Event;
 use crate::serf::extension::{self, Header, Kind};
 use crate::serf::members::table::Table;
+use crate::serf::output::streams::is_within_share;
 use crate::serf::request::{BODY_MAX, Request, RequestError, RequestKey};
 use crate::serf::trust::records::Need;
 use crate::serf::trust::{Proof, Role, TrustError};
@@ -25,9 +26,9 @@ use crate::wire::{Malformed, Reader};
 
 /// Most bytes of a message: a body, and names of the longest kind.
 pub(crate) const MESSAGE_MAX: usize = BODY_MAX + (64 << 10);
-/// Most requests of this node that wait for a response.
+/// Most requests to one member that wait for a response; see [`is_within_share`].
 const SENT_MAX: usize = 4096;
-/// Most requests of peers that wait for a response of this node.
+/// Most requests of one peer that wait for a response of this node.
 const OPEN_MAX: usize = 4096;
 /// Most bytes in the bodies of those requests.
 const OPEN_BYTES_MAX: usize = 64 << 20;
@@ -66,10 +67,13 @@ pub(crate) struct Requests {
     open: TimeMap<RequestKey, Open>,
     open_bytes: usize,
     last_key: u64,
+    /// When the last response should have arrived.
+    answered_at: Instant,
 }
 
 #[derive(Debug)]
 struct Sent {
+    id: u64,
     command: CommandId,
     to: Name,
     /// The response must be signed for this one.
@@ -115,14 +119,15 @@ impl Requests {
         if !is_local && !extension::is_reader(record) {
             return Err(RequestError::Unsupported(to));
         }
-        if self.sent.len() >= SENT_MAX {
+        let to_member = || self.sent.values().filter(|sent| sent.to == to).count();
+        if !is_within_share(1, to_member, self.sent.len(), SENT_MAX) {
             return Err(RequestError::TooManyRequests);
         }
 
         cx.stats.requests_sent += 1;
         let id = cx.rng.next_u64();
         let proof = if is_local { None } else { signed::sign_call(cx, &to, id, body) };
-        self.sent.insert(id, cx.now() + timeout, Sent { command, to, proof: proof.clone() });
+        self.sent.insert(id, cx.now() + timeout, Sent { id, command, to, proof: proof.clone() });
         if is_local {
             let role = cx.verifier.as_ref().and_then(|it| it.authorize_own(Need::Invitation).ok().cloned());
             let call = Call { from: cx.name().clone(), proof: Vec::new() };
@@ -144,6 +149,14 @@ impl Requests {
             return Err(RequestError::TooManyRequests);
         }
         Ok(())
+    }
+
+    /// Frees the slot of a request whose caller is gone.
+    pub(crate) fn abandon(&mut self, cx: &mut Context, command: CommandId) {
+        for sent in self.sent.remove_where(|sent| sent.command == command) {
+            cx.streams.remove_waiting(|message| message.request == sent.id);
+            cx.fail(command, Failure::Request(RequestError::Timeout));
+        }
     }
 
     /// Fails a request whose stream has failed.
@@ -249,7 +262,15 @@ impl Requests {
 
     /// Reports a request to the driver, or rejects it at a limit.
     fn open(&mut self, cx: &mut Context, role: Option<Role>, open: Open, body: &[u8], timeout: Duration) {
-        if self.open.len() >= OPEN_MAX || self.open_bytes + open.bytes > OPEN_BYTES_MAX {
+        let own = || self.open.values().filter(|other| other.call.from == open.call.from);
+        if !is_within_share(1, || own().count(), self.open.len(), OPEN_MAX)
+            || !is_within_share(
+                open.bytes,
+                || own().map(|other| other.bytes).sum(),
+                self.open_bytes,
+                OPEN_BYTES_MAX,
+            )
+        {
             cx.stats.requests_refused += 1;
             cx.notice(
                 Severity::Warn,
@@ -306,9 +327,15 @@ impl Requests {
         let response = WireResponse { proof: proof.as_ref().map_or(&[], Proof::as_bytes), ..response };
         let message = extension::encode(cx, Kind::Response, open.id, 0, &response);
         cx.send_reliably(requester, message, 0);
+        self.answered_at = cx.now() + cx.config().gossip.probe_timeout;
     }
 
     // Deadlines
+
+    /// When all responses of this node should have arrived. `None` while a request is open.
+    pub(crate) fn answered_at(&self) -> Option<Instant> {
+        (self.open.len() == 0).then_some(self.answered_at)
+    }
 
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         let sent = self.sent.first().map(|(due, _)| due);

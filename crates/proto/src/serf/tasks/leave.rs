@@ -9,6 +9,7 @@ use core::mem;
 use crate::serf::command::{Failure, Outcome};
 use crate::serf::context::Context;
 use crate::serf::persistence::Persistence;
+use crate::serf::requests::Requests;
 use crate::swim::{CommandId, Instant, Severity};
 
 /// Why a leave is complete.
@@ -25,6 +26,8 @@ pub(crate) struct PendingLeave {
     commands: Vec<CommandId>,
     /// Whether the leave intent has spread, and the gossip layer has yet to leave.
     has_intent_ended: bool,
+    /// Open requests can delay the leave until then.
+    responses_due: Instant,
     /// When the propagation delay is over. None until it begins.
     propagated_at: Option<Instant>,
 }
@@ -33,6 +36,16 @@ impl PendingLeave {
     /// Adds a command that is completed when this node has left.
     pub(crate) fn add_command(&mut self, id: CommandId) {
         self.commands.push(id);
+    }
+
+    pub(crate) fn begin(&mut self, cx: &Context) {
+        self.responses_due = cx.now() + cx.config().broadcast_timeout;
+    }
+
+    /// `None` unless the leave waits for responses of this node.
+    pub(crate) fn awaits_responses_until(&self, cx: &Context, requests: &Requests) -> Option<Instant> {
+        let end = requests.answered_at().unwrap_or(self.responses_due).min(self.responses_due);
+        (self.has_intent_ended && end > cx.now()).then_some(end)
     }
 
     pub(crate) fn end_intent(&mut self) {

@@ -64,6 +64,12 @@ impl Tasks {
         self.running.remove(&id).map(|running| running.task)
     }
 
+    /// The task of a join command that is running.
+    pub(crate) fn of_join(&self, command: CommandId) -> Option<CommandId> {
+        let is_its = |task: &Task| matches!(task, Task::Join(Joiner::Command(id)) if *id == command);
+        self.running.iter().find(|(_, running)| is_its(&running.task)).map(|(id, _)| *id)
+    }
+
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         self.running.values().filter_map(|running| running.timeout).min()
     }

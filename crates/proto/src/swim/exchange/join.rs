@@ -28,8 +28,8 @@ pub(crate) struct Joins(BTreeMap<CommandId, Join>);
 #[derive(Debug)]
 struct Join {
     waiting: VecDeque<Peer>,
-    /// The number of peers that are being contacted.
-    active: usize,
+    /// The peers that are being contacted.
+    active: Vec<Address>,
     /// The exchange that is repeated. See [`Joins::schedule_repetition`].
     repeated: Option<Request>,
     contacted: Vec<Address>,
@@ -62,7 +62,7 @@ impl Joins {
     pub(crate) fn insert(&mut self, id: CommandId, peers: Vec<Peer>) {
         let join = Join {
             waiting: peers.into(),
-            active: 0,
+            active: Vec::new(),
             repeated: None,
             contacted: Vec::new(),
             failed: Vec::new(),
@@ -77,18 +77,18 @@ impl Joins {
         let mut peers = Vec::new();
         let Some(join) = self.0.get_mut(&id) else { return peers };
 
-        while join.active < JOIN_WIDTH
+        while join.active.len() < JOIN_WIDTH
             && let Some(peer) = join.waiting.pop_front()
         {
             if env.config().require_node_names && peer.name().is_empty() {
                 join.failed.push((peer.addr, ExchangeError::NameRequired));
             } else {
-                join.active += 1;
+                join.active.push(peer.addr.clone());
                 peers.push(peer);
             }
         }
 
-        if join.active > 0 {
+        if !join.active.is_empty() {
             return peers;
         }
 
@@ -100,10 +100,30 @@ impl Joins {
         peers
     }
 
+    /// Finishes a join now. The peers that have not answered count as failed, but their open exchanges continue.
+    pub(crate) fn end(&mut self, env: &mut Env, id: CommandId) {
+        let Some(Join { active, waiting, contacted, mut failed, .. }) = self.0.remove(&id) else { return };
+
+        let silent = active.into_iter().chain(waiting.into_iter().map(|peer| peer.addr));
+        failed.extend(silent.map(|addr| (addr.clone(), ExchangeError::DialTimeout(addr))));
+        env.finish_command(id, Outcome::Joined { contacted, failed });
+    }
+
+    /// Finishes the joins that another node has answered.
+    pub(crate) fn end_answered(&mut self, env: &mut Env) {
+        let own = env.config().advertise.clone();
+        let is_answered = |join: &Join| join.contacted.iter().any(|addr| !addr.same_socket(&own));
+        while let Some((&id, _)) = self.0.iter().find(|(_, join)| is_answered(join)) {
+            self.end(env, id);
+        }
+    }
+
     /// Records the result for one peer of a join.
     pub(crate) fn record_result(&mut self, id: CommandId, request: Request, result: ExchangeResult) {
         let Some(join) = self.0.get_mut(&id) else { return };
-        join.active -= 1;
+        if let Some(at) = join.active.iter().position(|addr| *addr == request.peer.addr) {
+            join.active.remove(at);
+        }
 
         let addr = request.peer.addr.clone();
         if request.has_connected && matches!(result, Err(ExchangeError::Closed | ExchangeError::Io(_))) {

@@ -24,6 +24,10 @@ impl Gossip {
                 self.joins.insert(id, peers);
                 self.advance_join(id);
             }
+            // A node can reach itself under another address.
+            Command::EndAnsweredJoins if self.view.members().present() < 2 => {}
+            Command::EndAnsweredJoins => self.joins.end_answered(&mut self.env),
+            Command::EndJoin(id) => self.joins.end(&mut self.env, id),
             Command::Leave { id, timeout } => self.leave(cx, id, timeout),
             Command::UpdateMeta { id, meta, timeout } => {
                 if let Err(failure) = self.update_meta(cx, id, meta, timeout) {

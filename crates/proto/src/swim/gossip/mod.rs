@@ -346,6 +346,12 @@ impl Gossip {
         self.env.config()
     }
 
+    /// How often this node has refuted that it is suspect, unreachable or dead.
+    #[doc(hidden)]
+    pub fn refuted_accusations(&self) -> u64 {
+        self.view.refuted_accusations()
+    }
+
     /// The current keys.
     pub fn keyring(&self) -> &Keyring {
         self.link.keyring()

@@ -49,6 +49,7 @@ pub(crate) struct View {
     members: Members,
     me: Slot,
     has_left: bool,
+    refuted_accusations: u64,
     suspicions: Suspicions,
     departed: Departed,
     verifier: Verifier,
@@ -73,6 +74,7 @@ impl View {
             members,
             me,
             has_left: false,
+            refuted_accusations: 0,
             suspicions: Suspicions::default(),
             departed: Departed::default(),
             verifier: Verifier::default(),
@@ -224,7 +226,12 @@ impl View {
     fn refute_accusation(&mut self, env: &mut Env, kind: &str, accusation: &Accusation<'_>) -> Update {
         let text = format_args!("Refuting a {kind} message (from: {})", LoggedName(accusation.from));
         env.log(Severity::Warn, Topic::Refute, text);
+        self.refuted_accusations += 1;
         self.refute(env, accusation.incarnation)
+    }
+
+    pub(crate) fn refuted_accusations(&self) -> u64 {
+        self.refuted_accusations
     }
 
     // Claims that a node is alive.
