@@ -1,7 +1,7 @@
 //! The rules of Serfdom's service discovery: what members announce, whether an instance is healthy, and which instances
 //! an answer has. This crate reads no clock, opens no socket or file, and needs no runtime.
 //!
-//! **It is internal, and any release may change it.** Use `serfdom-client` or `serfdom-agent` instead.
+//! **It is internal, and any release may change it.** Use `serfdom`, `serfdom-client` or `serfdom-agent` instead.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -12,6 +12,8 @@
 //! | [`health`] | the states of health |
 //! | [`catalog`] | all members at one time |
 //! | [`view`] | follows the members, and keeps the catalog up to date |
+//! | [`balance`] | the instances that a program may call, and its choice among them |
+//! | [`maintenance`] | the drains and weights that other members request |
 //! | [`history`] | the entries of `serf history`, and how many of them are kept |
 //! | [`selector`], [`locality`], [`outages`] | selection by tags, by site and by reachability |
 #![allow(
@@ -21,6 +23,7 @@
     reason = "only the other crates of Serfdom use these items"
 )]
 
+pub mod balance;
 pub mod catalog;
 pub mod check;
 pub mod definition;
@@ -29,6 +32,7 @@ pub mod history;
 pub mod instance;
 pub mod local;
 pub mod locality;
+pub mod maintenance;
 pub mod names;
 pub mod node;
 pub mod outages;

@@ -28,6 +28,8 @@ pub struct Node {
     /// The advertised address.
     pub ip: IpAddr,
     pub status: Status,
+    /// See [`Member::run_id`].
+    pub run_id: Option<u64>,
     /// The problems that its tags announce.
     pub tagged: Verdict,
     pub tags: TextMap,
@@ -45,7 +47,10 @@ impl Node {
     /// Returns `None` for a member without an IP address.
     pub fn of(member: &Member) -> Option<Self> {
         let ip = member.addr.host.ip()?;
-        Some(Self::new(member.name.clone(), ip, member.status, tags::of(member)))
+        Some(Self {
+            run_id: member.run_id(),
+            ..Self::new(member.name.clone(), ip, member.status, tags::of(member))
+        })
     }
 
     pub fn new(id: Name, ip: IpAddr, status: Status, tags: Tags) -> Self {
@@ -59,6 +64,7 @@ impl Node {
             status,
             tagged,
             outage: None,
+            run_id: None,
             services: Service::of_tags(&tags).into_iter().map(Arc::new).collect(),
             announced_checks: Box::default(),
             drain_reason: Box::default(),
@@ -128,13 +134,14 @@ impl Node {
             tagged,
             tags,
             outage,
+            run_id,
             services: _,
             announced_checks,
             drain_reason,
         } = self;
         (id, name, hostname, ip, status)
             == (&other.id, &other.name, &other.hostname, &other.ip, &other.status)
-            && (tagged, tags, outage) == (&other.tagged, &other.tags, &other.outage)
+            && (tagged, tags, outage, run_id) == (&other.tagged, &other.tags, &other.outage, &other.run_id)
             && (announced_checks, drain_reason) == (&other.announced_checks, &other.drain_reason)
     }
 

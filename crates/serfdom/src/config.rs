@@ -78,6 +78,12 @@ pub struct Config {
     pub survives_bad_disk: bool,
     /// Whether a node that has left rejoins the members in its snapshot at the next start. Off by default.
     pub rejoin_after_leave: bool,
+    /// The sites whose instances a pick adds, in this order, when the node's own `site` has too few. After them come all.
+    pub site_failover: Vec<String>,
+    /// The instances that a zone or site needs for picks to stay in it. Default: 1.
+    pub local_minimum: usize,
+    /// Whether the node rejects the drains and weights that operators request through an agent. Off by default.
+    pub disable_remote_maintenance: bool,
     /// Called after every iteration of the driver loop with the current statistics. None by default.
     pub metrics: Option<MetricsObserver>,
     /// Called for each change of a member. None by default.
@@ -139,7 +145,8 @@ pub struct MembershipConfig {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JoinConfig {
-    /// The start of the node waits for one attempt to join these addresses. If none answers, the node logs a
+    /// The start of the node resolves these addresses, and waits until one has answered, and up to 250 ms more for the others.
+    /// If none answers, the node logs a
     /// warning, starts, and treats them like those of [`JoinConfig::retry`].
     pub start: Vec<String>,
     /// The node joins these addresses in the background until one answers, and again whenever it has no live
@@ -211,6 +218,9 @@ impl Config {
             data_dir: None,
             survives_bad_disk: false,
             rejoin_after_leave: false,
+            site_failover: Vec::new(),
+            local_minimum: 1,
+            disable_remote_maintenance: false,
             metrics: None,
             transitions: None,
             serf: serf::Config::new(gossip),

@@ -34,6 +34,7 @@
 //! | choose timings, keys, a snapshot file | [`Config`]: start with [`Config::lan`], `wan`, `local` or `fast` |
 //! | join a cluster at the start, and retry | [`JoinConfig`] |
 //! | read settings from a file or the environment | `Settings`, with the feature `config` |
+//! | announce a service, and find the healthy instances of others | `services`, with the feature of that name |
 //! | list members and their tags | [`Serf::members`], [`Serf::live_members`], [`Serf::watch_members`], [`Serf::set_tag`] |
 //! | avoid unreachable members, and see why one has failed | [`Serf::conditions`], [`TransitionObserver`] |
 //! | publish kilobytes about this node, and read those of all members | [`Serf::member_states`] |
@@ -49,7 +50,7 @@
 //! | decide which nodes may be members, and more | [`Policies`] |
 //! | use gossip without Serf | [`Membership`], with an optional [`Delegate`] |
 //! | use custom types for names or addresses | [`Serf`] with parameters: [`Identity`], [`NodeAddress`] |
-//! | test on virtual time, and cut links | [`transport::Memory`] |
+//! | test repeatably, with delay, loss, partitions and crashes | [`transport::Memory`] |
 //! | replace tokio, the network or name resolution | [`runtime`], [`transport`], [`Resolver`] |
 //!
 //! | feature | adds |
@@ -58,7 +59,8 @@
 //! | `smol` | nodes that run on smol (`runtime`) |
 //! | `tls`, `quic` | streams over TLS; all gossip over QUIC (`transport`) |
 //! | `config` | settings from a file and from the environment (`Settings`) |
-//! | `trust` | invitations and roles, with the signatures of `ring` (`trust`) |
+//! | `services` | service discovery, and the drains and weights of operators (`services`) |
+//! | `trust` | invitations and roles, and key rotations that exclude a member (`trust`); includes `services` |
 //! | `serde` | `Serialize` for members and events |
 //! | `lz4`, `snappy`, `zstd`, `brotli`, `xxhash`, `murmur3` | compression and checksums, used between nodes that support them |
 //!
@@ -81,6 +83,7 @@ pub mod duration;
 mod error_text;
 mod identity;
 mod mutex;
+mod signal;
 #[cfg(test)]
 mod testing;
 #[doc(hidden)]
@@ -137,6 +140,29 @@ pub use node::serf::state::values::{
 };
 pub use node::subscription::Events;
 pub use resolve::{AddressError, JoinAddress, ResolveError, Resolver, SocketResolver, SystemResolver};
+#[doc = include_str!("manual/services.md")]
+#[cfg(feature = "services")]
+pub mod services {
+    #[doc(inline)]
+    pub use serfdom_discovery::balance::{Instances, ServiceInstance};
+
+    pub use crate::node::serf::services::Services;
+    pub use crate::node::serf::services::announcement::Announcement;
+    pub use crate::node::serf::services::service::{Service, ServiceError};
+    pub use crate::node::serf::services::watch::ServiceWatch;
+}
+
+/// What the agent and the client share with this crate. Any release may change it.
+#[doc(hidden)]
+#[cfg(feature = "services")]
+pub mod internal {
+    pub use crate::node::serf::calls::split;
+    pub use crate::node::serf::services::finder::apply_update;
+    pub use crate::node::serf::services::watch::WatchWriter;
+    #[cfg(feature = "trust")]
+    pub use crate::node::serf::{calls::authorize_call, rotation};
+}
+
 /// The protocol without I/O: settings of the gossip layer, limits, network coordinates, message formats.
 pub use serfdom_proto as proto;
 // The types of the protocol that most programs need.

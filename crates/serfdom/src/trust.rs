@@ -124,7 +124,7 @@ pub fn read_credential(text: &str) -> Result<Credential, TrustError> {
 impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Reads the roles and the verified members, and changes roles and invitations.
     pub fn trust(&self) -> Trust<'_> {
-        Trust { driver: self.driver() }
+        Trust { driver: self.driver(), seeded_date: self.clock().seeded_date() }
     }
 }
 
@@ -141,6 +141,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 #[debug("Trust")]
 pub struct Trust<'a> {
     driver: &'a Driver<SerfHandler>,
+    /// The date of a seeded in-memory network.
+    seeded_date: Option<SystemTime>,
 }
 
 impl Trust<'_> {
@@ -179,6 +181,9 @@ impl Trust<'_> {
     ///
     /// # Errors
     /// Those of [`create_credential`] and of [`Trust::define_role`].
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the invitation may be listed although nobody has its credential.
     pub async fn invite(self, admin: &AdminKey, names: &str, role: &str) -> Result<Credential, Error> {
         let credential = create_credential(admin, names, role).map_err(failed)?;
         self.add_record(credential.record().clone()).await?;
@@ -190,6 +195,9 @@ impl Trust<'_> {
     /// # Errors
     /// The role is invalid, or the key is that of another cluster. Or this node lacks the role `admin`, has not caught up,
     /// cannot store the change, or has shut down.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the change may still take effect. It is safe to repeat.
     pub async fn define_role(self, admin: &AdminKey, role: &Role) -> Result<Vec<String>, Error> {
         let record =
             admin.define_role(role, self.next_role_stamp(&self.required_status()?)).map_err(failed)?;
@@ -201,6 +209,9 @@ impl Trust<'_> {
     ///
     /// # Errors
     /// Those of [`Trust::define_role`], or this node has that invitation.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the change may still take effect. It is safe to repeat.
     pub async fn revoke(self, admin: &AdminKey, invitation: u64) -> Result<Vec<String>, Error> {
         self.add_record(admin.revoke(invitation)).await
     }
@@ -212,6 +223,9 @@ impl Trust<'_> {
     /// # Errors
     /// Those of [`Trust::define_role`], or a live member has not confirmed that it has the same values.
     /// [`Trust::force_collect`] does not need that.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the change may still take effect. It is safe to repeat.
     pub async fn collect(self, admin: &AdminKey) -> Result<Vec<String>, Error> {
         let (stamp, keys) = self.plan_collection(&self.required_status()?);
         self.add_record(admin.collect(stamp, &keys)).await
@@ -222,6 +236,9 @@ impl Trust<'_> {
     ///
     /// # Errors
     /// Those of [`Trust::define_role`].
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the change may still take effect. It is safe to repeat.
     pub async fn force_collect(self, admin: &AdminKey) -> Result<Vec<String>, Error> {
         let (stamp, keys) = self.plan_collection(&self.required_status()?);
         self.write(Write::record_with(admin.collect(stamp, &keys), None, true)).await
@@ -265,7 +282,7 @@ impl Trust<'_> {
     /// The stamp for the next version of a role.
     #[doc(hidden)]
     pub fn next_role_stamp(self, status: &Status) -> u64 {
-        date_of(SystemTime::now()).max(status.role_stamp + 1)
+        date_of(self.seeded_date.unwrap_or_else(SystemTime::now)).max(status.role_stamp + 1)
     }
 
     /// The floor for the next collection.
@@ -273,7 +290,11 @@ impl Trust<'_> {
     pub fn next_floor(self, status: &Status) -> u64 {
         let retention = self.driver.read(|node| node.config().deletion_retention);
         let last = status.collected_until.unwrap_or_default();
-        SystemTime::now().checked_sub(retention).map_or(0, date_of).max(last + 1)
+        self.seeded_date
+            .unwrap_or_else(SystemTime::now)
+            .checked_sub(retention)
+            .map_or(0, date_of)
+            .max(last + 1)
     }
 
     /// Adds a record that another process has signed.

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use base64ct::{Base64, Encoding};
 use serde::{Deserialize, Serialize};
-use serfdom::proto::serf::Readiness;
 use serfdom::proto::serf::state::{Entry, SHARED_KEYS_MAX, Write};
 use serfdom::proto::serf::trust::Record;
+use serfdom::proto::serf::{Calls, Readiness};
 use serfdom::trust::TrustError;
 use serfdom::{Error, Failure, Name, Status};
 use serfdom_client::remote::trust::{Added, Publication};
@@ -93,7 +93,7 @@ impl Core {
     }
 
     /// Waits until these members have the same records as this node. Returns those that have not confirmed it. An embedded
-    /// node takes no calls, so it counts as confirmed while it is alive.
+    /// node that takes no calls counts as confirmed while it is alive.
     pub(crate) async fn await_records(&self, members: Vec<String>) -> Vec<String> {
         let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
         let mut waiting: Vec<Name> = members.iter().map(Name::from).collect();
@@ -103,7 +103,7 @@ impl Core {
             let mut requests = Vec::new();
             for name in waiting.drain(..) {
                 match self.serf.member(&name).filter(|member| member.status == Status::Alive) {
-                    Some(member) if member.accepts_calls() => requests.push((name, ())),
+                    Some(member) if member.answers(Calls::Keys) => requests.push((name, ())),
                     Some(_) => {}
                     None => lagging.push(name),
                 }

@@ -16,7 +16,7 @@ use crate::model::changes::{ChangeTracker, Changes};
 use crate::model::selection::Errors;
 
 /// How often a stream reads an incomplete catalog. It can become complete at a deadline, without a change.
-const INCOMPLETE_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const INCOMPLETE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The position of one stream. It has no task and no queue: it reads the catalog when its client can take more.
 pub struct InstanceWatch {

@@ -5,21 +5,18 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serfdom::proto::serf::{Failure, Readiness};
+use serfdom::proto::serf::{Calls, Failure, Readiness};
 use serfdom::proto::trees::CollectTree;
 use serfdom::{Name, RequestError, Status, Tags};
-use serfdom_client::remote::maintenance::{
-    AgentStatus, AppliedWeight, ErrorKind, MaintenanceError, REASON_MAX,
-};
+use serfdom_client::remote::maintenance::{AgentStatus, AppliedWeight, ErrorKind, MaintenanceError};
 use serfdom_client::remote::wire::{
     DRAIN_TIMEOUT, MemberDrain, MemberWeight, RESTART_TIMEOUT, RestartRequest, STATUS_TIMEOUT, UNKNOWN_CALL,
     name,
 };
-use serfdom_discovery::check::service::public_reason;
 use serfdom_discovery::health::{DRAINED_TAG, is_drained};
 use serfdom_discovery::local::error::RegistryError;
 use serfdom_discovery::local::replies::Changed;
-use serfdom_discovery::service::announcement::DRAIN_REASON_MAX;
+use serfdom_discovery::maintenance::{disabled, service_error, validate_reason, with_sender};
 use serfdom_support::text::{logged_name, lossy};
 
 use super::local::error::TagsError;
@@ -100,7 +97,7 @@ impl Core {
             None => return Err(unknown_member(member)),
             Some(listed) if listed.status != Status::Alive => return Err(gone(member)),
             // A program with the library would take the call for a request of its own.
-            Some(listed) if !listed.accepts_calls() => return Err(unsupported(member)),
+            Some(listed) if !listed.answers(Calls::Maintenance) => return Err(unsupported(member)),
             Some(_) => {}
         }
 
@@ -155,15 +152,7 @@ impl Core {
     }
 
     fn require_remote_maintenance(&self) -> Result<()> {
-        if !*self.is_remote_maintenance_disabled.borrow() {
-            return Ok(());
-        }
-
-        let message = format!(
-            "the member '{}' has the setting 'disable_remote_maintenance'; run the command on its machine",
-            logged_name(self.name().as_bytes())
-        );
-        Err(MaintenanceError::new(ErrorKind::Disabled, message))
+        if *self.is_remote_maintenance_disabled.borrow() { Err(disabled(self.name())) } else { Ok(()) }
     }
 
     async fn restart_own_run(&self, request: &RestartRequest, by: &str) -> Result<()> {
@@ -231,24 +220,6 @@ impl Core {
     }
 }
 
-fn validate_reason(reason: &str) -> Result<()> {
-    if reason.len() <= REASON_MAX {
-        return Ok(());
-    }
-
-    let message = format!("the reason has {} bytes; shorten it to {REASON_MAX}", reason.len());
-    Err(MaintenanceError::new(ErrorKind::Invalid, message))
-}
-
-/// The reason that a remote drain stores. A text that escapes have made too long is cut, so that the sender stays.
-fn with_sender(text: &str, sender: &str) -> String {
-    let sender = format!(" (from {sender})");
-    let text = public_reason(text);
-
-    let end = text.floor_char_boundary(DRAIN_REASON_MAX.saturating_sub(sender.len()));
-    public_reason(&format!("{}{sender}", &text[..end]))
-}
-
 fn unknown_member(member: &Name) -> MaintenanceError {
     let member = logged_name(member.as_bytes());
     let message = format!("there is no member '{member}'; `serf members` lists the names");
@@ -262,8 +233,9 @@ fn gone(member: &Name) -> MaintenanceError {
 
 fn unsupported(member: &Name) -> MaintenanceError {
     let message = format!(
-        "the member '{}' runs HashiCorp's Serf, an earlier Serfdom or an embedded node; upgrade it, or drain or \
-         restart it on its machine",
+        "the member '{}' runs HashiCorp's Serf, an earlier Serfdom or an embedded node that lacks this call; \
+         upgrade it, or drain or restart it on its machine. An embedded node needs the feature 'services' for drains \
+         and weights, and cannot be restarted",
         logged_name(member.as_bytes())
     );
     MaintenanceError::new(ErrorKind::Unsupported, message)
@@ -284,21 +256,6 @@ fn peer_error(member: &Name, error: &PeerError) -> MaintenanceError {
     MaintenanceError::new(ErrorKind::Unanswered, message)
 }
 
-fn service_error(member: &Name, error: &RegistryError) -> MaintenanceError {
-    match error {
-        RegistryError::Unknown(id) => {
-            let [member, id] = [member.as_bytes(), id.as_bytes()].map(logged_name);
-            let message = format!("the member '{member}' has no service with the ID '{id}'");
-            MaintenanceError::new(ErrorKind::NotFound, message)
-        }
-        RegistryError::Refused(_) => MaintenanceError::new(ErrorKind::Disabled, error),
-        RegistryError::ShuttingDown | RegistryError::NotAnnounced(_) => {
-            MaintenanceError::new(ErrorKind::Unanswered, error)
-        }
-        _ => MaintenanceError::new(ErrorKind::Rejected, error),
-    }
-}
-
 fn tags_error(error: &TagsError) -> MaintenanceError {
     let kind = match error {
         TagsError::TooLong
@@ -314,28 +271,6 @@ fn tags_error(error: &TagsError) -> MaintenanceError {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn stored_reason_always_ends_with_the_sender() {
-        assert_eq!(with_sender("new disk", "a"), "new disk (from a)");
-        assert_eq!(with_sender(" ", "a"), "(from a)");
-
-        let stored = with_sender(&"\x1b".repeat(REASON_MAX), "a");
-        assert!(stored.ends_with(" (from a)") && !stored.contains('\x1b'), "{stored}");
-    }
-
-    #[test]
-    fn stored_reason_is_cut_only_at_its_limit_and_between_characters() {
-        let (text, sender) = ("x".repeat(REASON_MAX), "s".repeat(127));
-        assert_eq!(with_sender(&text, &sender), format!("{text} (from {sender})"));
-
-        // Each pair takes 6 bytes with its escape. The limit falls into an `é`.
-        let stored = with_sender(&"\x1bé".repeat(66), &sender);
-        assert_eq!(stored.len(), DRAIN_REASON_MAX - 1);
-        assert!(stored.ends_with(&format!("\\x1b (from {sender})")), "{stored}");
-
-        assert!(with_sender("", &"s".repeat(DRAIN_REASON_MAX)).len() <= DRAIN_REASON_MAX);
-    }
 
     #[test]
     fn agent_without_the_call_is_unsupported() {

@@ -36,6 +36,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use log::Level;
+use serfdom::internal::rotation::participant::Participant;
 use serfdom::{Condition, Coordinate, Events, Member, Name, NodeState, QueryResponses, Serf};
 use serfdom_client::message::{DoctorResponse, HistoryResponse};
 use serfdom_config::Config;
@@ -52,7 +53,6 @@ use self::availability::LocalAvailability;
 use self::catalog::LiveCatalog;
 use self::info::{Scripts, Section};
 use self::join::JoinError;
-use self::keys::participant::Participant;
 use self::keys::rotation::Rotations;
 use self::keys::{KeyCommand, KeyError, KeyOutcome};
 use self::leave::ValueHandOver;

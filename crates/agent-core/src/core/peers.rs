@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serfdom::proto::serf::Calls;
 use serfdom::{Name, Serf};
 use serfdom_support::text::printable;
 
@@ -24,7 +25,7 @@ pub enum PeerError {
 }
 
 /// Sends a call to a member, and waits for its result. The name is `SUBJECT-VERB`. Check
-/// [`Member::accepts_calls`](serfdom::Member::accepts_calls) first: an embedded node has requests of its own.
+/// [`Member::answers`](serfdom::Member::answers) first, or the program of an embedded node takes it for a request of its own.
 pub async fn call<T: DeserializeOwned>(
     serf: &Serf,
     member: &Name,
@@ -32,7 +33,9 @@ pub async fn call<T: DeserializeOwned>(
     request: &impl Serialize,
     timeout: Duration,
 ) -> Result<T, PeerError> {
-    let mut body = format!("{name}\n").into_bytes();
+    let is_embedded = serf.member(member).is_some_and(|listed| listed.run_id().is_some());
+    let prefix = if is_embedded { Calls::PREFIX } else { b"" };
+    let mut body = [prefix, name.as_bytes(), b"\n"].concat();
     serde_json::to_writer(&mut body, request).expect("all keys are strings");
 
     let response = serf.request(member.clone(), body, timeout).await?;
@@ -54,11 +57,4 @@ pub(crate) async fn call_all<T: DeserializeOwned>(
         });
     }
     stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await
-}
-
-/// Splits the body of a request into the name of its call and the JSON.
-pub(crate) fn split(body: &[u8]) -> Option<(&str, &[u8])> {
-    let end = body.iter().position(|&byte| byte == b'\n')?;
-    let name = str::from_utf8(&body[..end]).ok()?;
-    Some((name, &body[end + 1..]))
 }

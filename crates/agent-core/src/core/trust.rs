@@ -8,8 +8,8 @@ use serfdom::proto::serf::trust::covers_name;
 use serfdom::proto::serf::{PROTOCOL_VERSION_MAX, Readiness};
 use serfdom::proto::trees::CollectTree;
 use serfdom::proto::wire::tags::encode_pairs;
-use serfdom::trust::{Right, Role, TrustError};
-use serfdom::{Member, Name, Request, Serf, Status};
+use serfdom::trust::{Role, TrustError};
+use serfdom::{Member, Name, Serf, Status};
 use serfdom_client::remote::trust::{
     Access, {self as document},
 };
@@ -162,19 +162,6 @@ impl Core {
             reason: None,
         };
         counts.into_iter().map(listed).collect()
-    }
-
-    /// Checks that the sender of a call has the role `admin`, or else `right` for the name of this node.
-    pub(crate) fn authorize_call(&self, request: &Request, right: Option<Right>) -> Result<(), TrustError> {
-        let Some(role) = &request.role else { return Ok(()) };
-        let result = match right {
-            Some(right) => role.require(right, self.name().as_bytes()),
-            None => role.require_admin(),
-        };
-
-        let Err(error) = result else { return Ok(()) };
-        self.serf.trust().record_refusal(request.from.clone(), error.clone());
-        if self.serf.trust().is_enforcing() { Err(error) } else { Ok(()) }
     }
 
     /// The role that peers hold this node to. `None` if it enforces none, or has not received its own yet.

@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use serfdom::internal::rotation::participant;
+use serfdom::internal::rotation::participant::{Order, Rejection};
+use serfdom::internal::{authorize_call, split};
 use serfdom::trust::{Right, TrustError};
 use serfdom::{Events, Request};
 use serfdom_client::remote::maintenance::{ErrorKind, MaintenanceError};
@@ -15,9 +18,6 @@ use tokio::time::timeout_at;
 
 use super::call::{InvalidCall, decode, encode};
 use crate::core::Core;
-use crate::core::keys::participant;
-use crate::core::keys::participant::{Order, Rejection};
-use crate::core::peers::split;
 
 /// A call of another agent.
 enum PeerCall {
@@ -91,9 +91,9 @@ impl PeerCall {
             | Self::BeginRotation(_)
             | Self::ApplyOrder(_)
             | Self::UnsignedValues
-            | Self::RetainedValues(_) => core.authorize_call(request, None),
+            | Self::RetainedValues(_) => authorize_call(core.node(), request, None),
             Self::Restart(_) | Self::Drain(_) | Self::SetWeight(_) => {
-                core.authorize_call(request, Some(Right::Maintain))
+                authorize_call(core.node(), request, Some(Right::Maintain))
             }
             // A watch has only the results of its sender's own query, which needs its right.
             Self::WatchQuery(_) | Self::QueryProgress(_) => Ok(()),

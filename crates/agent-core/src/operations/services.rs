@@ -1,26 +1,33 @@
 //! Lists and follows the services of the cluster.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serfdom_client::operations;
 use serfdom_client::remote::services::{
-    AnnouncedInstances, FindInstances, ListGroups, ListInstances, ListServices, Selection,
+    AnnouncedInstances, AwaitInstances, FindInstances, ListGroups, ListInstances, ListServices, Selection,
 };
 use serfdom_config::tokens::Need;
+use serfdom_discovery::balance::{in_rotation, may_differ};
 use serfdom_discovery::catalog::Catalog;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout_at};
 
 use super::entrance::{Caller, Execute};
 use super::error::{Failure, Outcome};
 use crate::core::Core;
 use crate::core::catalog::Incomplete;
-use crate::core::instance_watch::InstanceWatch;
+use crate::core::instance_watch::{INCOMPLETE_INTERVAL, InstanceWatch};
 use crate::model::document::instance_document;
 use crate::model::selection::{
     AnnouncedNames, Errors, require_known, selected_groups, selected_instances, selected_services,
 };
 use crate::operations::access::Access;
+
+/// How long [`AwaitInstances`] waits. The call of a dropped watch holds its slot until then.
+const CHANGE_WAIT: Duration = Duration::from_secs(20);
 
 operations! {
     pub WatchInstances(Selection) -> InstanceWatch;
@@ -99,6 +106,37 @@ impl Execute for WatchInstances {
     async fn execute(caller: Caller, selection: Self::Request) -> Outcome<Self::Response> {
         catalog_with(&caller.core, &selection).await?;
         Ok(InstanceWatch::new(caller.core.catalog().clone(), selection, Errors::Included))
+    }
+}
+
+impl Execute for AwaitInstances {
+    fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
+        Ok(access.require(Need::AnyToken)?)
+    }
+
+    async fn execute(caller: Caller, (name, known): Self::Request) -> Outcome<Self::Response> {
+        let live = caller.core.catalog();
+        let end = Instant::now() + CHANGE_WAIT;
+        let mut older: Option<Arc<Catalog>> = None;
+
+        loop {
+            let next_change = live.next_change();
+            let catalog = live.current().await;
+            if older.is_none_or(|older| may_differ(&older, &catalog, &name)) {
+                let instances = in_rotation(&catalog, &name);
+                let digest = BuildHasherDefault::<DefaultHasher>::new().hash_one(&instances);
+                if known != Some(digest) {
+                    return Ok(Some((digest, instances)));
+                }
+            }
+            if Instant::now() >= end {
+                return Ok(None);
+            }
+
+            let wake = if catalog.is_complete() { end } else { Instant::now() + INCOMPLETE_INTERVAL };
+            timeout_at(wake, next_change).await.unwrap_or(Ok(()))?;
+            older = Some(catalog);
+        }
     }
 }
 

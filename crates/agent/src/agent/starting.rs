@@ -9,10 +9,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serfdom::internal::rotation::participant::Participant;
 use serfdom::proto::swim::suspicion;
 use serfdom::transport::advertise;
 use serfdom::{Key, MetricsObserver, Serf};
-use serfdom_agent_core::core::keys::participant::Participant;
 use serfdom_agent_core::core::local::error::NoRoomForDrain;
 use serfdom_agent_core::core::local::task::{RestoredTags, StartingNode};
 use serfdom_agent_core::core::{Core, Parts};
@@ -111,7 +111,7 @@ impl Starting {
         prepare_files(&config)?;
         let tags = RestoredTags::read(&config)
             .map_err(|NoRoomForDrain { path, source }| StartError::Drain { path, source })?;
-        let participant = Participant::restore(&config)
+        let participant = Participant::restore(&config.node)
             .map_err(|error| StartError::Exclusion { path: error.path, reason: error.reason.to_string() })?;
 
         // If several addresses are taken, the error names the gossip port, as in HashiCorp's agent.
@@ -230,7 +230,7 @@ impl Starting {
         node_config.survives_bad_disk = true;
         node_config.serf.accepts_calls = true;
         node_config.serf.keys_locked = participant.starts_locked();
-        let (serf, events) = Serf::start(node_config).await?;
+        let (serf, events) = Serf::start_for_agent(node_config).await?;
         let node = ShutdownOnDrop { serf: serf.clone(), runtime: Handle::current() };
         let requests = serf.incoming_requests();
         let local = local.attach(&serf).await;

@@ -63,6 +63,7 @@ const ROUTES: &[Route] = &[
     large::<services::FindInstances>(),
     ordered::<services::ListGroups>(),
     large::<services::AnnouncedInstances>(),
+    waiting::<services::AwaitInstances>(),
     ordered::<services::Register>(),
     ordered::<services::Deregister>(),
     ordered::<services::ReportService>(),

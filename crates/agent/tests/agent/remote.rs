@@ -78,3 +78,33 @@ async fn released_calls_keep_their_names_and_an_error_leaves_the_connection_open
         assert!(matches!(result, Ok(Some(_))), "{name}: {result:?}");
     }
 }
+
+#[tokio::test]
+async fn watch_through_an_agent_equals_that_of_an_embedded_node_and_ends_with_the_agent() {
+    let (agent, client) = connected().await;
+    let mut config = serfdom::Config::local("embedded");
+    (config.bind, config.join.start) = (([127, 0, 0, 1], 0).into(), vec![agent.gossip.clone()]);
+    let (node, _) = serfdom::Serf::start(config).await.expect("it starts");
+    let mut watches =
+        [services::watch(&client, "web").await.expect("it has the call"), node.services().watch("web")];
+    let mut agree_on = async |count| {
+        let mut lists = Vec::new();
+        for watch in &mut watches {
+            let reached = async { while watch.next().await.expect("it runs").len() != count {} };
+            timeout(WAIT_MAX, reached).await.expect("the watch follows");
+            lists.push(watch.latest().expect("known").to_vec());
+        }
+        assert_eq!(lists[0], lists[1]);
+    };
+
+    agree_on(0).await;
+    let web = node.services().announce(serfdom::services::Service::new("web", 80)).await.expect("valid");
+    services::register(&client, &ServiceSettings::new("web", 8080)).await.expect("valid");
+    agree_on(2).await;
+    web.fail("down").await.expect("the node runs");
+    agree_on(1).await;
+
+    drop(agent);
+    timeout(WAIT_MAX, async { while watches[0].next().await.is_some() {} }).await.expect("it ends");
+    assert!(watches[0].latest().is_some());
+}

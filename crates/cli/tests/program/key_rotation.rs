@@ -306,7 +306,7 @@ fn hashicorp_agent_takes_part_after_a_confirmation_but_not_in_an_exclusion() {
 }
 
 #[test]
-fn embedded_node_takes_part_without_receiving_calls() {
+fn embedded_node_that_answers_no_calls_takes_part_through_gossip() {
     let [a, b] = ["a", "b"].map(|name| in_process(name, json!({})));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
@@ -314,7 +314,8 @@ fn embedded_node_takes_part_without_receiving_calls() {
         let keyring_file = Some(a.path("embedded.keyring"));
         let mut config = serfdom::Config { bind, keyring_file, ..serfdom::Config::local("embedded") };
         config.serf.gossip.keys = vec![serfdom::Key::new(&decode_base64(KEYS[0]).unwrap()).unwrap()];
-        let (node, _) = serfdom::Serf::start(config).await.unwrap();
+        // It has the mark of a node without the feature `trust`.
+        let (node, _) = serfdom::Serf::start_for_agent(config).await.unwrap();
         node.join([&a.gossip, &b.gossip]).await.unwrap();
 
         let commands = tokio::task::spawn_blocking(move || {

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+#[doc(inline)]
+pub use serfdom_discovery::maintenance::{AppliedWeight, ErrorKind, MaintenanceError, REASON_MAX};
 
 use super::call::{Call, CallError, send};
 use super::wire::{MaintenanceCall, MemberDrain, MemberWeight, RestartRequest};
@@ -20,54 +22,8 @@ operations! {
     pub MemberVersions(()) -> BTreeMap<String, String> = MAINTENANCE_VERSIONS;
 }
 
-/// Maximum length of the reason of a drain, in bytes. The name of the sender needs room beside it.
-pub const REASON_MAX: usize = 200;
-
 /// The outer error is about the client's agent, the inner one about the member.
 pub type MaintenanceResult<T> = Result<Result<T, MaintenanceError>, CallError>;
-
-/// Why a member has not executed a call.
-#[derive(Clone, Debug, Deserialize, Serialize, thiserror::Error)]
-#[error("{message}")]
-#[non_exhaustive]
-pub struct MaintenanceError {
-    /// The cause, for programs.
-    pub kind: ErrorKind,
-    /// The cause and its remedy, for operators. It contains text of other members, which may not be escaped.
-    pub message: String,
-}
-
-impl MaintenanceError {
-    /// For the agent and the program `serf`.
-    #[doc(hidden)]
-    pub fn new(kind: ErrorKind, message: impl ToString) -> Self {
-        Self { kind, message: message.to_string() }
-    }
-}
-
-/// The cause of a [`MaintenanceError`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum ErrorKind {
-    /// The reason of the drain is too long, or the tags of the member have no room for the drain.
-    Invalid,
-    /// The member has the setting `disable_remote_maintenance`.
-    Disabled,
-    /// The member or the service does not exist.
-    NotFound,
-    /// The member runs HashiCorp's Serf, an earlier Serfdom, or a program with the library.
-    Unsupported,
-    /// The member has failed or left.
-    Gone,
-    /// The member cannot write the drain to its tags file. Nothing has changed.
-    NotSaved,
-    /// The call was lost, or an agent is starting or stopping. The call may have had its effect, and may be repeated.
-    Unanswered,
-    /// The member has rejected the call for another cause, such as an invalid configuration.
-    #[serde(other)]
-    Rejected,
-}
 
 /// The state of a running agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -83,16 +39,6 @@ pub struct AgentStatus {
     pub is_restarting: bool,
     /// Why the last restart has started the old program again, if it has.
     pub restart_failure: Option<String>,
-}
-
-/// The result of [`set_weight`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[non_exhaustive]
-pub struct AppliedWeight {
-    /// The weight that the service has now.
-    pub weight: u16,
-    /// Why a restart undoes the change, if it does.
-    pub warning: Option<String>,
 }
 
 /// Returns the state of a member's agent.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+pub use serfdom_discovery::maintenance::{MemberDrain, MemberWeight};
 
 /// The names of the calls, in the form `SUBJECT-VERB`.
 pub mod name {
@@ -18,6 +19,7 @@ pub mod name {
     pub const KEYS_ROTATE: &str = "keys-rotate";
     pub const KEYS_WAIT: &str = "keys-wait";
 
+    pub const SERVICES_IN_ROTATION: &str = "services-in-rotation";
     pub const MAINTENANCE_STATUS: &str = "maintenance-status";
     pub const MAINTENANCE_RESTART: &str = "maintenance-restart";
     pub const MAINTENANCE_DRAIN: &str = "maintenance-drain";
@@ -105,24 +107,6 @@ pub struct MaintenanceCall<T> {
 pub struct RestartRequest {
     /// The run to replace.
     pub run_id: u64,
-}
-
-/// What a member receives in [`name::MAINTENANCE_DRAIN`].
-#[derive(Debug, Deserialize, Serialize)]
-pub struct MemberDrain {
-    /// The ID of a service, or `None` for the node.
-    pub service: Option<String>,
-    pub drained: bool,
-    pub reason: String,
-}
-
-/// What a member receives in [`name::MAINTENANCE_WEIGHT`]. It has [`DRAIN_TIMEOUT`] for it.
-#[derive(Debug, Deserialize, Serialize)]
-pub struct MemberWeight {
-    /// The ID of the service.
-    pub service: String,
-    /// `None` for the weight of its definition.
-    pub weight: Option<u16>,
 }
 
 /// The body of [`name::JOBS_CHOOSE`].

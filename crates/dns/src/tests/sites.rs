@@ -1,9 +1,11 @@
 //! The names for local instances, and Consul's names for sites.
 
+use serfdom_discovery::balance::in_rotation;
 use serfdom_discovery::locality::Locality;
 use serfdom_discovery::testing::{catalog_with_outages, locality};
+use serfdom_proto::swim::Rng;
 
-use super::summary;
+use super::{summary, zone_of};
 use crate::zone::Zone;
 
 const MEMBERS: [&str; 5] = [
@@ -93,4 +95,55 @@ fn agent_without_a_site_ignores_the_tags() {
         ("web.service.fra.consul A", "SERVFAIL"),
     ];
     assert_answers(Locality::default(), &[], &cases);
+}
+
+#[test]
+fn library_selects_what_dns_answers() {
+    let rng = &mut Rng::from_seed([66; 32]);
+    let mut choose = |options: &[&'static str]| options[rng.below(options.len())];
+    let mut local_answers = 0;
+
+    for round in 0..1000 {
+        let (mut lines, mut outages) = (Vec::new(), Vec::new());
+        for n in 0..round % 9 {
+            let status = choose(&["alive", "alive", "alive", "alive", "failed", "leaving", "left"]);
+            let place = choose(&["", " site=ams", " site=ams zone=z1", " site=fra", " site=nyc"]);
+            let tag = choose(&["", "", "", " drained=true", " failing=disk", " service=web port=9"]);
+            let service = choose(&[
+                "",
+                " | db 1",
+                " | web 80",
+                " | WEB 80 weight=7",
+                " | web 80 failing",
+                " | web 80 drained",
+                " | web 81 id=a | web 82 id=b",
+            ]);
+            lines.push(format!("n{n} 10.0.0.{n} {status}{place}{tag}{service}"));
+
+            let cause = choose(&["", "", "", "observers", "flapping", "site"]);
+            if !cause.is_empty() {
+                outages.push(format!("n{n} {} {cause}", choose(&["1", "2"])));
+            }
+        }
+        let catalog = catalog_with_outages(&lines, &Vec::from_iter(outages.iter().map(String::as_str)));
+        let catalog = catalog.with_locality(Locality { minimum: 1 + round % 2, ..locality() }.into());
+
+        let instances = in_rotation(&catalog, "web").expect("the catalog is complete");
+        local_answers += usize::from(instances.iter().any(|instance| !instance.is_local));
+        let zone = zone_of(catalog);
+        for prefix in ["", "local."] {
+            let selected = instances.iter().filter(|instance| prefix.is_empty() || instance.is_local);
+            let mut records: Vec<_> =
+                selected.map(|it| format!("1 {} {} {}.node.serf", it.weight, it.port, it.node)).collect();
+            records.sort();
+
+            let answer = summary(&zone, &format!("{prefix}web.service.serf SRV"));
+            assert_eq!(
+                answer.split_once(' ').unwrap_or_default().1,
+                records.join(", "),
+                "{prefix} {lines:?} {outages:?}"
+            );
+        }
+    }
+    assert!(local_answers > 20, "{local_answers}");
 }

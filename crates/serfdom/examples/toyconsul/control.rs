@@ -9,48 +9,55 @@
 //! < error no port: "eighty"
 //! ```
 //!
-//! `watch` reports added (`+`) and removed (`-`) services until the client disconnects. It begins with the
+//! `watch` reports added (`+`) and removed (`-`) instances until the client disconnects. It begins with the
 //! current ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serfdom::Serf;
+use serfdom::services::{Announcement, Instances, Service};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
-
-use crate::registry;
+use tokio::sync::{Mutex, Semaphore};
 
 /// Maximum length of a request in bytes.
 const REQUEST_MAX: u64 = 1024;
 /// Maximum number of concurrent clients, including watchers. Further ones wait.
 const CLIENTS_MAX: usize = 64;
+/// How long a list waits for a node that does not know its cluster yet.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The services of this node by name. Removing one withdraws it.
+type Registry = Mutex<BTreeMap<String, Announcement>>;
+type Reply = Result<BTreeSet<String>, Box<dyn Error + Send + Sync>>;
 
 /// Accepts clients and answers their requests.
 pub(crate) async fn serve(listener: TcpListener, serf: Serf) {
+    let registry = Arc::new(Registry::default());
     let seats = Arc::new(Semaphore::new(CLIENTS_MAX));
     loop {
         let Ok(seat) = seats.clone().acquire_owned().await else { return };
         let Ok((stream, _)) = listener.accept().await else {
             // The process has no free file descriptors, or the client has already disconnected.
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let serf = serf.clone();
+        let (serf, registry) = (serf.clone(), registry.clone());
         tokio::spawn(async move {
-            let (requests, mut answers) = stream.into_split();
             // Errors mean that the client has disconnected.
-            drop(converse(requests, &mut answers, &serf).await);
+            drop(converse(stream, &serf, &registry).await);
             drop(seat);
         });
     }
 }
 
-async fn converse(requests: OwnedReadHalf, answers: &mut OwnedWriteHalf, serf: &Serf) -> std::io::Result<()> {
+async fn converse(stream: TcpStream, serf: &Serf, registry: &Registry) -> std::io::Result<()> {
+    let (requests, mut answers) = stream.into_split();
     let mut requests = BufReader::new(requests);
     loop {
         let mut line = String::new();
@@ -61,10 +68,10 @@ async fn converse(requests: OwnedReadHalf, answers: &mut OwnedWriteHalf, serf: &
             return answers.write_all(b"error the request is too long\n").await;
         }
         let words: Vec<&str> = line.split_whitespace().collect();
-        if words == ["watch"] {
-            return watch(requests, answers, serf).await;
+        if let ["watch", name] = words[..] {
+            return watch(requests, answers, serf, name).await;
         }
-        let answer = match answer(&words, serf).await {
+        let answer = match answer(&words, serf, registry).await {
             Ok(lines) => lines.iter().map(|line| format!("- {line}\n")).collect::<String>() + "ok\n",
             Err(reason) => format!("error {}\n", reason.to_string().replace(['\n', '\t'], " ")),
         };
@@ -76,44 +83,53 @@ async fn converse(requests: OwnedReadHalf, answers: &mut OwnedWriteHalf, serf: &
     }
 }
 
-async fn answer(words: &[&str], serf: &Serf) -> registry::Result<Vec<String>> {
-    match words {
-        ["join", addresses @ ..] if !addresses.is_empty() => {
+async fn answer(words: &[&str], serf: &Serf, registry: &Registry) -> Reply {
+    match *words {
+        ["join", ref addresses @ ..] if !addresses.is_empty() => {
             let joined = serf.join(addresses).await?;
-            Ok(vec![format!("joined {} of {}", joined.contacted.len(), addresses.len())])
+            return Ok([format!("joined {} of {}", joined.contacted.len(), addresses.len())].into());
         }
-        ["register", name, port] => registry::register(serf, name, port).await.map(|()| Vec::new()),
-        ["deregister", name] => registry::deregister(serf, name).await.map(|()| Vec::new()),
-        ["list"] => Ok(registry::list(serf).await?.iter().map(ToString::to_string).collect()),
+        ["register", name, port] => {
+            let port = port.parse().map_err(|_| format!("no port: {port:?}"))?;
+            let announcement = serf.services().announce(Service::new(name, port)).await?;
+            registry.lock().await.insert(name.to_owned(), announcement);
+        }
+        ["deregister", name] => {
+            drop(registry.lock().await.remove(name).ok_or_else(|| format!("not registered here: {name:?}"))?);
+        }
         ["list", name] => {
-            let all = registry::list(serf).await?;
-            Ok(all.iter().filter(|entry| entry.service == *name).map(ToString::to_string).collect())
+            let service = serf.services().watch(name);
+            let instances = tokio::time::timeout(LIST_TIMEOUT, service.instances()).await;
+            return Ok(entries(name, &instances.map_err(|_| "the node has not found its cluster yet")??));
         }
-        ["leave"] => Ok(serf.leave().await.map(|()| Vec::new())?),
-        _ => Err(format!("no such request: {:?}", words.join(" ")).into()),
+        ["leave"] => serf.leave().await?,
+        _ => return Err(format!("no such request: {:?}", words.join(" ")).into()),
     }
+    Ok(BTreeSet::new())
 }
 
-/// Sends the changes since the last report, each time the state of a member changes.
+fn entries(name: &str, instances: &Instances) -> BTreeSet<String> {
+    instances.iter().map(|instance| format!("{name} {} {instance}", instance.node.escape_debug())).collect()
+}
+
+/// Sends the changes since the last report, each time the instances of the service change.
 async fn watch(
     mut requests: BufReader<OwnedReadHalf>,
-    answers: &mut OwnedWriteHalf,
+    mut answers: OwnedWriteHalf,
     serf: &Serf,
+    name: &str,
 ) -> std::io::Result<()> {
-    let mut states = serf.member_states().watch();
+    let mut service = serf.services().watch(name);
     let mut reported = BTreeSet::new();
     loop {
-        let mut more = [0];
-        tokio::select! {
-            // The first call returns as soon as the node has caught up.
-            changed = states.changed() => if changed.is_err() {
-                return answers.write_all(b"ok\n").await;
-            },
+        let instances = tokio::select! {
+            instances = service.next() => instances,
             // A client sends nothing while it watches. Any input or a disconnect ends the watch.
-            _ = requests.read(&mut more) => return Ok(()),
-        }
+            _ = requests.read_u8() => None,
+        };
+        let Some(instances) = instances else { return answers.write_all(b"ok\n").await };
 
-        let now = registry::list(serf).await.map_err(std::io::Error::other)?;
+        let now = entries(name, &instances);
         let left = reported.difference(&now).map(|entry| format!("- - {entry}\n"));
         let came = now.difference(&reported).map(|entry| format!("- + {entry}\n"));
         let news: String = left.chain(came).collect();

@@ -1,27 +1,20 @@
 //! A small service registry. Every node knows which service runs where, and there is no central server.
 //!
 //! ```sh
-//! toyconsul() { cargo run -q -p serfdom --example toyconsul -- "$@"; }
+//! toyconsul() { cargo run -q -p serfdom --features services --example toyconsul -- "$@"; }
 //! toyconsul start -name a -bind 127.0.0.1:7001 -control 127.0.0.1:8001 -data /tmp/a &
 //! toyconsul start -name b -bind 127.0.0.1:7002 -control 127.0.0.1:8002 -data /tmp/b -join 127.0.0.1:7001 &
 //! toyconsul register -control 127.0.0.1:8001 web 8080
-//! toyconsul list     -control 127.0.0.1:8002
-//! toyconsul watch    -control 127.0.0.1:8002
+//! toyconsul list     -control 127.0.0.1:8002 web
+//! toyconsul watch    -control 127.0.0.1:8002 web
 //! ```
 //!
-//! Each node announces its services in its member state. The library does the rest:
-//!
-//! - A new node receives the states of all members, so it also lists services that were registered earlier.
-//! - When a node fails or leaves, its services disappear as soon as the other nodes notice.
-//! - A node that restarts with the same directory reads its state from there, and finds the other nodes
-//!   through its snapshot file.
-//!
-//! A member state is limited to 4,096 keys and 64 KiB, which is enough for at least 890 services per node.
+//! Each node announces its services, so an agent that joins the cluster serves them in DNS. They end with the node's
+//! process. A node that restarts with the same directory finds the other nodes through its snapshot file.
 //!
 //! Programs control the node on their host with text lines over TCP. See `control.rs`.
 
 mod control;
-mod registry;
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -36,8 +29,8 @@ usage: toyconsul start -name NAME [-bind ADDR] [-control ADDR] [-join ADDR]... [
        toyconsul join [-control ADDR] ADDR...
        toyconsul register [-control ADDR] SERVICE PORT
        toyconsul deregister [-control ADDR] SERVICE
-       toyconsul list [-control ADDR] [SERVICE]
-       toyconsul watch [-control ADDR]
+       toyconsul list [-control ADDR] SERVICE
+       toyconsul watch [-control ADDR] SERVICE
        toyconsul leave [-control ADDR]
 -bind is for gossip, 127.0.0.1:7946 if left out; -control is for these commands, 127.0.0.1:8500 if left out.
 -profile is lan, wan, local or fast.";
@@ -83,7 +76,6 @@ async fn start(args: Args) -> Result<(), Box<dyn Error>> {
     if let Some(dir) = args.data {
         std::fs::create_dir_all(&dir).map_err(|reason| format!("{}: {reason}", dir.display()))?;
         config.snapshot_path = Some(dir.join("serf.snapshot"));
-        config.data_dir = Some(dir.join("state"));
     }
     let (serf, _) = Serf::start(config).await?;
     let listener = tokio::net::TcpListener::bind(args.control).await?;

@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 
 use serfdom_proto::swim::Instant;
 
-use crate::clock::{self, Clock};
+use crate::clock::Clock;
 use crate::net::Boxed;
 use crate::runtime::Runtime;
 
@@ -40,7 +40,7 @@ impl Alarm {
 
     /// None for a time beyond the range of the clock, which is never reached.
     fn start_timer(&self, at: Instant) -> Option<Timer> {
-        let sleep = self.runtime.sleep_until(clock::system_time(at)?);
+        let sleep = self.runtime.sleep_until(self.clock.system_time(at)?);
         Some(Timer { at, sleep })
     }
 

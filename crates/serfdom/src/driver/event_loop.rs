@@ -9,7 +9,7 @@
 //! missing that is already in the socket buffer. A driver that is late, because the process was stopped or
 //! starved, first reads more datagrams than usual.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -27,7 +27,7 @@ use crate::driver::requests::{Caller, Request, RequestQueue};
 use crate::driver::shared::SharedMachine;
 use crate::driver::stream_task::Report;
 use crate::driver::streams::Streams;
-use crate::runtime::Runtime;
+use crate::runtime::{self, Runtime, yield_now};
 use crate::transport::Sockets;
 
 /// Limit for the requests, for the stream reports and for the datagrams of one iteration. Reading several
@@ -56,7 +56,7 @@ pub(super) struct EventLoop<H: EventHandler> {
     handler: H,
     subscriptions: Receiver<Subscription<H>>,
     /// The callers that wait for the results of their commands.
-    callers: HashMap<CommandId, Caller<H>>,
+    callers: BTreeMap<CommandId, Caller<H>>,
     must_stop: bool,
     machine: Arc<SharedMachine<H::Machine>>,
     /// Dropped last, which notifies the senders that the driver has stopped.
@@ -97,7 +97,7 @@ impl<H: EventHandler> EventLoop<H> {
             diagnostics: Diagnostics::new(node.clone()),
             handler,
             subscriptions,
-            callers: HashMap::new(),
+            callers: BTreeMap::new(),
             must_stop: false,
             machine,
             requests,
@@ -213,7 +213,7 @@ impl<H: EventHandler> EventLoop<H> {
         }
 
         let mut random = [0; 8];
-        if getrandom::fill(&mut random).is_ok() {
+        if runtime::random(self.clock.runtime(), &mut random).is_ok() {
             machine.add_entropy(random);
         }
 
@@ -335,18 +335,4 @@ async fn yield_to_sockets() {
     tokio::task::yield_now().await;
     #[cfg(not(feature = "tokio"))]
     yield_now().await;
-}
-
-/// Lets the other tasks of the executor run once.
-async fn yield_now() {
-    let mut has_yielded = false;
-    poll_fn(|cx| {
-        if has_yielded {
-            return Poll::Ready(());
-        }
-        has_yielded = true;
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }

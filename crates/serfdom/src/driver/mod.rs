@@ -33,6 +33,7 @@ pub(crate) struct Driver<H: EventHandler> {
     requests: RequestSender<H>,
     subscriptions: mpsc::Sender<Subscription<H>>,
     machine: Arc<SharedMachine<H::Machine>>,
+    is_owner: bool,
 }
 
 impl<H: EventHandler> Driver<H> {
@@ -55,7 +56,18 @@ impl<H: EventHandler> Driver<H> {
         event_loop.handle_first_output();
         runtime.spawn(Box::pin(event_loop.run()));
 
-        Self { requests, subscriptions, machine }
+        Self { requests, subscriptions, machine, is_owner: true }
+    }
+
+    /// Another handle, whose drop does not stop the task.
+    #[cfg(feature = "services")]
+    pub(crate) fn detached(&self) -> Self {
+        Self {
+            requests: self.requests.clone(),
+            subscriptions: self.subscriptions.clone(),
+            machine: self.machine.clone(),
+            is_owner: false,
+        }
     }
 
     /// Sends requests. A clone does not keep the driver running.
@@ -105,6 +117,8 @@ impl<H: EventHandler> Driver<H> {
 
 impl<H: EventHandler> Drop for Driver<H> {
     fn drop(&mut self) {
-        self.requests.stop();
+        if self.is_owner {
+            self.requests.stop();
+        }
     }
 }

@@ -100,6 +100,22 @@ impl<H: EventHandler> RequestSender<H> {
         self.execute_with_id(id, make(id)).await
     }
 
+    /// Like [`Self::execute`], and sends the command `abandon` if the future is dropped before the result.
+    pub(crate) async fn execute_or(
+        &self,
+        make: impl FnOnce(CommandId) -> Command<H>,
+        abandon: fn(CommandId) -> Command<H>,
+    ) -> CommandResult<H>
+    where
+        H::Error: From<Closed>,
+    {
+        let id = new_command_id();
+        let mut guard = SendOnDrop { requests: self, id, make: Some(abandon) };
+        let result = self.execute_with_id(id, make(id)).await;
+        guard.make = None;
+        result
+    }
+
     /// Runs a command that has this ID, and waits for its result.
     pub(crate) async fn execute_with_id(&self, id: CommandId, command: Command<H>) -> CommandResult<H>
     where
@@ -162,11 +178,25 @@ impl<H: EventHandler> RequestSender<H> {
         let _ = self.push(Request::Wake);
     }
 
-    pub(super) fn stop(&self) {
+    pub(crate) fn stop(&self) {
         let _ = self.push(Request::Stop);
     }
 
     fn push(&self, request: Request<H>) -> Result<(), Closed> {
         self.0.send(request).map_err(|_| Closed)
+    }
+}
+
+struct SendOnDrop<'a, H: EventHandler> {
+    requests: &'a RequestSender<H>,
+    id: CommandId,
+    make: Option<fn(CommandId) -> Command<H>>,
+}
+
+impl<H: EventHandler> Drop for SendOnDrop<'_, H> {
+    fn drop(&mut self) {
+        if let Some(make) = self.make {
+            let _ = self.requests.send(make(self.id));
+        }
     }
 }

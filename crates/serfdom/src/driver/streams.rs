@@ -1,6 +1,6 @@
 //! The table of a driver's streams. It starts and stops their tasks, and receives their reports.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -25,7 +25,7 @@ const CLOSING_MAX: usize = 256;
 pub(super) struct Streams {
     reports: mpsc::Receiver<Report>,
     context: TaskContext,
-    open: HashMap<StreamId, OpenStream>,
+    open: BTreeMap<StreamId, OpenStream>,
     /// The streams closed last. Some of their tasks may have ended.
     closing: VecDeque<TaskGuard>,
     accepting: TaskGuard,
@@ -56,7 +56,7 @@ impl Streams {
         Self {
             reports,
             context,
-            open: HashMap::new(),
+            open: BTreeMap::new(),
             closing: VecDeque::new(),
             accepting,
             dialer,

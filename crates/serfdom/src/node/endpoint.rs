@@ -12,6 +12,7 @@ use crate::config::MembershipConfig;
 use crate::node::error::StartError;
 use crate::node::join::JoinTargets;
 use crate::resolve::{Resolver, resolve_all};
+use crate::runtime::sealed::Sealed;
 use crate::runtime::{self, Runtime};
 use crate::transport::{Sockets, advertise};
 
@@ -41,12 +42,19 @@ pub(super) struct Binding {
 
 /// Binds the sockets of a node, and chooses the address that it advertises.
 pub(super) fn bind(config: MembershipConfig) -> Result<Binding, StartError> {
+    // In a browser, the first look at the clock would panic.
+    if cfg!(target_os = "unknown") {
+        return Err(runtime::NoRuntime.into());
+    }
+
     let runtime = match config.runtime {
-        Some(runtime) => runtime,
+        // A resolver can get hold of the runtime of a seeded node. Another node must not use its seed.
+        Some(runtime) => runtime.process(Sealed).map(|process| process.host.clone()).unwrap_or(runtime),
         None => runtime::current()?,
     };
     let sockets = config.transport.bind(config.bind, &runtime)?;
     let local_addr = sockets.local;
+    let runtime = config.transport.runtime_at(local_addr, runtime, Sealed);
     let advertise =
         advertise::choose(config.advertise, config.advertise_port, local_addr, advertise::interfaces)?;
 
@@ -59,7 +67,7 @@ pub(super) fn bind(config: MembershipConfig) -> Result<Binding, StartError> {
     }
 
     let mut seed = [0; 32];
-    getrandom::fill(&mut seed).map_err(|error| StartError::Randomness(error.into()))?;
+    runtime::random(&*runtime, &mut seed).map_err(StartError::Randomness)?;
 
     let endpoint =
         Endpoint { name: gossip.name.clone(), local_addr, advertise, runtime, resolver: config.resolver };
@@ -81,6 +89,14 @@ impl Endpoint {
 
     pub(super) fn runtime(&self) -> &Arc<dyn Runtime> {
         &self.runtime
+    }
+
+    /// A number that differs between nodes and between their runs.
+    pub(super) fn random(&self) -> u64 {
+        let mut bytes = self.clock().now().as_nanos().to_le_bytes();
+        // The start has already failed on a system without random numbers.
+        let _ = runtime::random(&*self.runtime, &mut bytes);
+        u64::from_le_bytes(bytes)
     }
 
     pub(super) fn clock(&self) -> Clock {

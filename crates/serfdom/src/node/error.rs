@@ -1,6 +1,7 @@
 //! The errors of the handles.
 
 use std::io;
+use std::path::PathBuf;
 
 use serfdom_proto::serf::state::StateError;
 use serfdom_proto::serf::{ConfigError, Failure};
@@ -57,6 +58,15 @@ pub enum StartError {
     /// The directory at [`Config::data_dir`](crate::Config::data_dir) cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
+    /// The file beside the keyring that records an operator's key rotation cannot be read.
+    #[error("cannot use {}: {reason}; restore the file, or remove it if no key rotation is under way", .path.display())]
+    #[non_exhaustive]
+    Exclusion {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        reason: String,
+    },
 }
 
 /// Why a call to a [`Serf`](crate::Serf) or a [`Membership`](crate::Membership) failed. `F` is the failure of

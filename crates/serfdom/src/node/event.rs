@@ -43,6 +43,10 @@ pub enum Event<I = Name, A = Address> {
         /// Number of all responses.
         all: usize,
     },
+    /// Another member has suspected this node, or declared it unreachable or failed, for example because one of them was
+    /// cut off or blocked. The node has refuted that. Others may have taken over its work meanwhile, so drop what that
+    /// could have made stale.
+    PresumedFailed,
 }
 
 /// One line for human readers: `member-join: web-1`, `user-event: deploy`, `query: load`. Control characters
@@ -56,6 +60,7 @@ impl<I: fmt::Display, A> fmt::Display for Event<I, A> {
             }
             Self::User(event) => event.to_string(),
             Self::Query(query) => query.to_string(),
+            Self::PresumedFailed => "presumed failed: this node has refuted it".to_owned(),
             Self::Lagged(count) => format!("lagged: {count} events dropped"),
             Self::NameLost { ours, all } => format!("name lost: {ours} of {all} responses name this node"),
         };

@@ -73,6 +73,9 @@ impl<I> QueryEvent<I> {
     /// # Errors
     /// Nothing was sent: the response is longer than `query_response_size_limit`, this node has already
     /// responded, or the deadline has passed. Or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn respond(&self, payload: impl Into<Vec<u8>>) -> Result<(), Error> {
         let key = self.key;
         let payload = payload.into();

@@ -10,12 +10,11 @@ use std::time::Duration;
 use serfdom_proto::swim::{Address, Peer};
 use tokio::sync::{Semaphore, oneshot};
 
+pub use self::address::{AddressError, JoinAddress};
+pub use self::system::{SocketResolver, SystemResolver};
 use crate::identity::ConversionError;
 use crate::net::Boxed;
 use crate::runtime::{Runtime, timeout};
-
-pub use self::address::{AddressError, JoinAddress};
-pub use self::system::{SocketResolver, SystemResolver};
 
 /// Limit for the addresses of one name. A name with more stands for a whole cluster, and a few are enough to join it.
 const ADDRESSES_MAX: usize = 64;
@@ -129,6 +128,7 @@ pub(crate) async fn resolve_all(
                 resolve(&text, port, &*resolver, &task_runtime).await
             };
             tokio::select! {
+                biased;
                 // The join was cancelled.
                 () = sender.closed() => {}
                 result = lookup => drop(sender.send(result)),
@@ -161,7 +161,8 @@ async fn resolve(text: &str, port: u16, resolver: &dyn Resolver, runtime: &Arc<d
 mod tests {
     use std::io;
     use std::net::{SocketAddr, TcpListener, UdpSocket};
-    use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::Ordering::SeqCst;
     use std::time::Instant;
 
     use tokio::sync::Notify;

@@ -4,24 +4,28 @@
 //! Without one, it uses the tokio runtime in which it is started. Futures returned by the node's handles can
 //! be awaited in any runtime. The example `blocking` waits for them in a program that is not asynchronous.
 
+pub(crate) mod process;
 #[cfg(feature = "smol")]
 mod smol;
 #[cfg(feature = "tokio")]
 mod tokio;
 
+use std::future::poll_fn;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use ::tokio::sync::oneshot;
 
-use crate::net::{Boxed, Connecting, Datagrams, Listener};
-
+use self::process::Process;
+use self::sealed::Sealed;
 #[cfg(feature = "smol")]
 pub use self::smol::Smol;
 #[cfg(feature = "tokio")]
 pub use self::tokio::Tokio;
+use crate::net::{Boxed, Connecting, Datagrams, Listener};
 
 /// Runs tasks, and provides timers and sockets. The implementations `Tokio` and `Smol` have examples.
 pub trait Runtime: fmt::Debug + Send + Sync + 'static {
@@ -55,6 +59,12 @@ pub trait Runtime: fmt::Debug + Send + Sync + 'static {
 
     /// Connects to a TCP port.
     fn connect(&self, to: SocketAddr) -> Connecting;
+
+    /// The process of an in-memory network that this runtime stands for.
+    #[doc(hidden)]
+    fn process(&self, _: Sealed) -> Option<&Process> {
+        None
+    }
 }
 
 /// No runtime was configured, and the node was not started in a tokio runtime.
@@ -102,4 +112,39 @@ pub(crate) async fn unblock<T: Send + 'static>(
     let (done, result) = oneshot::channel();
     runtime.unblock(Box::new(move || drop(done.send(work()))));
     result.await.ok()
+}
+
+pub(crate) mod sealed {
+    /// Other crates cannot name this type, so they can neither call nor override a method that takes it.
+    #[derive(Debug)]
+    pub struct Sealed;
+}
+
+/// Fills a buffer with the system's random bytes, or on a seeded in-memory network with those of its seed.
+pub(crate) fn random(runtime: &dyn Runtime, bytes: &mut [u8]) -> io::Result<()> {
+    match runtime.process(Sealed).and_then(Process::seeded) {
+        Some(seeded) => {
+            let mut rng = seeded.rng.lock();
+            bytes.fill_with(|| rng.next_u32() as u8);
+            Ok(())
+        }
+        #[cfg(not(target_os = "unknown"))]
+        None => Ok(getrandom::fill(bytes)?),
+        #[cfg(target_os = "unknown")]
+        None => Err(io::ErrorKind::Unsupported.into()),
+    }
+}
+
+/// Lets the other tasks of the executor run once.
+pub(crate) async fn yield_now() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if has_yielded {
+            return Poll::Ready(());
+        }
+        has_yielded = true;
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }

@@ -68,10 +68,10 @@ impl Settings {
         let text = value.map(|written| row.variable_text(written)).ok_or(ValueError::NotUtf8);
         match (row.effect, text) {
             (Effect::Field(_), path) if names_file => self.add(row, row.key, read_secret(path?)?)?,
-            (Effect::Field(_) | Effect::Join(_), Ok("")) => {}
+            (Effect::Field(_) | Effect::Shared(_), Ok("")) => {}
             (Effect::Field(field), text) => self.field_variable(row, field, name, text?)?,
-            (Effect::Join(_), Ok(text)) => self.add_or_warn(row, name, join_value(row, text)),
-            (Effect::Join(_), Err(error)) => self.warn(name, error),
+            (Effect::Shared(_), Ok(text)) => self.add_or_warn(row, name, join_value(row, text)),
+            (Effect::Shared(_), Err(error)) => self.warn(name, error),
             (Effect::Warning(reason), _) => self.ignore(name, reason),
             (Effect::Error(remedy), _) => return Err(ValueError::AgentOnly { remedy }),
         }

@@ -88,7 +88,7 @@ impl Settings {
         let row = row.ok_or(ValueError::UnknownKey)?;
         match row.effect {
             Effect::Field(_) => self.add(row, place, value)?,
-            Effect::Join(_) => self.add_or_warn(row, place, value),
+            Effect::Shared(_) => self.add_or_warn(row, place, value),
             Effect::Warning(reason) if is_set => self.ignore(place, reason),
             Effect::Error(remedy) if is_set => return Err(ValueError::AgentOnly { remedy }),
             Effect::Warning(_) | Effect::Error(_) => {}

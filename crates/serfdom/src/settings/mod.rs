@@ -5,11 +5,11 @@ mod error;
 mod field;
 mod file;
 mod invitation;
-mod join;
 mod node;
 mod parse;
 mod removed;
 mod row;
+mod setters;
 mod setting;
 pub mod table;
 #[cfg(test)]

@@ -76,15 +76,15 @@ pub struct Flag {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Effect {
     Field(Field),
-    /// It sets the joins. An invalid value is only a warning, because the program may make its joins itself.
-    Join(JoinSetter),
+    /// It sets what the agent does itself. An invalid value is only a warning, because earlier releases ignored the key.
+    Shared(Setter),
     /// Nothing but a warning, because the program may rely on it. The text is the reason.
     Warning(&'static str),
     /// It is an error, because the node would differ from an agent's node. The text is the remedy.
     Error(&'static str),
 }
 
-type JoinSetter = fn(&mut Config, &Value) -> Result<(), ValueError>;
+type Setter = fn(&mut Config, &Value) -> Result<(), ValueError>;
 
 /// A key of the agent. It has no default and no flag, is not secret, and needs a restart.
 pub(super) const fn agent(key: &'static str, value_type: ValueType, help: &'static str) -> Row {
@@ -112,14 +112,9 @@ pub(super) const fn node(key: &'static str, field: Field, help: &'static str) ->
     Row { owner: Owner::Library, effect: Effect::Field(field), ..agent(key, field.value_type(), help) }
 }
 
-/// A key for joins. The agent makes its joins itself, with its own messages and reloads.
-pub(super) const fn joins(
-    key: &'static str,
-    value_type: ValueType,
-    set: JoinSetter,
-    help: &'static str,
-) -> Row {
-    Row { effect: Effect::Join(set), ..agent(key, value_type, help) }
+/// A key for a job that the agent does itself, with its own messages and reloads, such as joins.
+pub(super) const fn shared(key: &'static str, value_type: ValueType, set: Setter, help: &'static str) -> Row {
+    Row { effect: Effect::Shared(set), ..agent(key, value_type, help) }
 }
 
 /// The properties of a row in the table.
@@ -241,7 +236,7 @@ impl Row {
     pub(super) fn apply(&self, config: &mut Config, value: &Value) -> Result<(), ValueError> {
         match self.effect {
             Effect::Field(field) => field.set(config, value, self.rules()),
-            Effect::Join(set) => set(config, value),
+            Effect::Shared(set) => set(config, value),
             Effect::Warning(_) | Effect::Error(_) => Ok(()),
         }
     }

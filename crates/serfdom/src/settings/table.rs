@@ -6,16 +6,15 @@
 use std::time::Duration;
 
 use super::error::ValueError;
+pub use super::error::VariableError;
 use super::field::Field::{
     Factor, Fieldless, List, Off, Size, Switch, Tags, Text, Time, Version, ZeroOrTime,
 };
-use super::row::{agent, joins, node};
-use super::value_type::ValueType as Type;
-use super::{join, parse};
-
-pub use super::error::VariableError;
 pub use super::row::{Flag, Owner, Row};
+use super::row::{agent, node, shared};
+use super::value_type::ValueType as Type;
 pub use super::value_type::ValueType;
+use super::{parse, setters};
 
 /// The rows of one table in the manual.
 #[derive(Debug)]
@@ -129,11 +128,13 @@ pub static GROUPS: &[Group] = &[
             "zone of this node within its site; it becomes the tag `zone`")
             .owner(Owner::Both)
             .flag("zone", "NAME", "The zone that this node is in, within its site. Needs -site."),
-        agent("site_failover", Type::List, "sites that [local answers](discovery.md#local-answers) add, in this order")
+        shared("site_failover", Type::List, setters::site_failover,
+            "sites that [local answers](discovery.md#local-answers) add, in this order")
             .reloads()
             .flag("site-failover", "NAME", "Fail over to this site when the ones before it have too few \
                 instances for a local lookup. Needs -site."),
-        agent("local_minimum", Type::Number, "available instances that a group needs to be the local answer")
+        shared("local_minimum", Type::Number, setters::local_minimum,
+            "available instances that a group needs to be the local answer")
             .default("1").reloads()
             .flag("local-minimum", "N", "Make local lookups search further away until they find this many \
                 available instances. Needs -site."),
@@ -162,23 +163,23 @@ pub static GROUPS: &[Group] = &[
                 all nodes."),
     ] },
     Group { title: "Joining", rows: &[
-        joins("retry_join", Type::Addresses, join::retry,
+        shared("retry_join", Type::Addresses, setters::retry,
             "members to [join in the background](joining.md): addresses, `dnssrv+NAME` or `exec=COMMAND`")
             .reloads()
             .flag("retry-join", "ADDRESS", "Keep trying to join this member in the background, and start \
                 again if all other members fail. Use dnssrv+NAME to look up SRV records, or exec=COMMAND \
                 to get addresses from a command."),
-        joins("retry_interval", Type::Duration, join::retry_interval, "time between these retries, at least 1 s")
+        shared("retry_interval", Type::Duration, setters::retry_interval, "time between these retries, at least 1 s")
             .default("30s")
             .flag("retry-interval", "DURATION", "How long to wait between -retry-join attempts, at least 1s."),
-        joins("retry_max_attempts", Type::Number, join::retry_max_attempts,
+        shared("retry_max_attempts", Type::Number, setters::retry_max_attempts,
             "failed retries of the first `retry_join` before the agent exits; by default, no limit")
             .flag("retry-max", "N", "Give up and exit if -retry-join has not succeeded after this many \
                 retries. Default: no limit."),
-        joins("start_join", Type::Addresses, join::start,
+        shared("start_join", Type::Addresses, setters::start,
             "members to join at the start; the agent exits if none answers")
             .flag("join", "ADDRESS", "Join this member at startup. The agent exits if none of the addresses answers."),
-        joins("replay_on_join", Type::Boolean, join::replay, "deliver user events from before the join")
+        shared("replay_on_join", Type::Boolean, setters::replay, "deliver user events from before the join")
             .switch("replay", "Also deliver user events that were sent before the join."),
         agent("discover", Type::Text, "cluster name for [multicast DNS](joining.md#multicast-dns)").verbatim()
             .library_warns("only the agent has multicast DNS; set 'retry_join'")
@@ -221,7 +222,8 @@ pub static GROUPS: &[Group] = &[
         agent("tls_cert_file", Type::Text, "PEM file with the certificate for [TLS](security.md#tls) on `http_addr` and `consul_addr`")
             .verbatim().reloads(),
         agent("tls_key_file", Type::Text, "PEM file with the private key of that certificate").verbatim().reloads(),
-        agent("disable_remote_maintenance", Type::Boolean, "reject [drains, weights and restarts](security.md#remote-maintenance) that other members request")
+        shared("disable_remote_maintenance", Type::Boolean, setters::disable_remote_maintenance,
+            "reject [drains, weights and restarts](security.md#remote-maintenance) that other members request")
             .reloads().switch("disable-remote-maintenance", "Do not let other members drain this node, \
                 change its weights or restart it."),
     ] },

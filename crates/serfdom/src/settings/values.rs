@@ -59,7 +59,7 @@ impl Settings {
         removed::warning(key)
     }
 
-    /// All keys but those for joins, with their values and help texts.
+    /// The keys with their values and help texts, except those for joins, local picks and remote maintenance.
     pub fn keys() -> &'static [Setting] {
         &SETTINGS
     }
@@ -106,7 +106,7 @@ impl Settings {
         self.warn(place, format!("is ignored, because {reason}"));
     }
 
-    /// Adds a value for an [`Effect::Join`], or warns that it is invalid.
+    /// Adds a value for an [`Effect::Shared`], or warns that it is invalid.
     pub(super) fn add_or_warn(&mut self, row: &Row, place: &str, value: Value) {
         if let Err(reason) = self.add(row, place, value) {
             self.warn(place, format!("is ignored: it {reason}"));
@@ -138,8 +138,8 @@ impl Settings {
                 }
                 value = field.get(&mut config).unwrap_or(value);
             }
-            Effect::Join(_) if value.is_null() || value == "" => return Ok(()),
-            Effect::Join(_) => row.apply(&mut config, &value)?,
+            Effect::Shared(_) if value.is_null() || value == "" => return Ok(()),
+            Effect::Shared(_) => row.apply(&mut config, &value)?,
             Effect::Warning(_) | Effect::Error(_) => return Err(ValueError::UnknownKey),
         }
 

@@ -4,7 +4,7 @@
 //! and quotes. It also escapes text for output.
 
 mod encoding;
-#[cfg(feature = "config")]
+#[cfg(any(feature = "config", feature = "trust"))]
 pub mod json;
 pub mod variable;
 

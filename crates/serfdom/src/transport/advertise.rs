@@ -4,7 +4,7 @@
 //! IPv4 address has 4 bytes, and one that was found on an interface has 16.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 
 use serfdom_proto::swim::{Address, Host};
 
@@ -90,6 +90,7 @@ fn is_private(ip: IpAddr) -> bool {
 ///
 /// # Errors
 /// The operating system did not list the interfaces.
+#[cfg(not(target_family = "wasm"))]
 pub fn interfaces() -> io::Result<Vec<Interface>> {
     let all = if_addrs::get_if_addrs()?;
     // A socket that is connected to a remote address gets the address of the default route's interface.
@@ -107,10 +108,23 @@ pub fn interfaces() -> io::Result<Vec<Interface>> {
 }
 
 /// Returns the source address for a remote address, if there is a route. Sends nothing.
+#[cfg(not(target_family = "wasm"))]
 fn default_source(any: &str, far: &str) -> Option<IpAddr> {
-    let socket = UdpSocket::bind(any).ok()?;
+    let socket = std::net::UdpSocket::bind(any).ok()?;
     socket.connect(far).ok()?;
     Some(socket.local_addr().ok()?.ip())
+}
+
+/// WebAssembly cannot list interfaces.
+///
+/// # Errors
+/// Always.
+#[cfg(target_family = "wasm")]
+pub fn interfaces() -> io::Result<Vec<Interface>> {
+    Err(io::Error::new(
+        io::ErrorKind::Unsupported,
+        "WebAssembly cannot list interfaces; bind a specific address",
+    ))
 }
 
 #[cfg(test)]

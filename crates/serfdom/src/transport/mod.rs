@@ -15,10 +15,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::{error, fmt, io};
 
-use crate::error_text;
-use crate::net::{Datagrams, Dialer, Listener};
-use crate::runtime::Runtime;
-
 #[cfg(any(feature = "quic", feature = "tls"))]
 pub use self::credentials::{Credentials, CredentialsError, PeerVerificationError};
 pub use self::memory::Memory;
@@ -29,6 +25,10 @@ pub use self::tls::Tls;
 #[doc(hidden)]
 pub use self::udp_tcp::KeptUdpTcp;
 pub use self::udp_tcp::UdpTcp;
+use crate::error_text;
+use crate::net::{Datagrams, Dialer, Listener};
+use crate::runtime::Runtime;
+use crate::runtime::sealed::Sealed;
 
 /// Carries datagrams and connections between nodes. All nodes of a cluster must use the same transport.
 ///
@@ -73,6 +73,13 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
     /// power, so the node sets [`serfdom_proto::swim::Config::pause_tolerance`] to at least 2 s.
     fn has_handshake(&self) -> bool {
         false
+    }
+
+    /// The runtime for the node at a bound address. Only [`Memory`] replaces it, so no other transport can get its seed,
+    /// not even by wrapping it.
+    #[doc(hidden)]
+    fn runtime_at(&self, _local: SocketAddr, host: Arc<dyn Runtime>, _: Sealed) -> Arc<dyn Runtime> {
+        host
     }
 }
 

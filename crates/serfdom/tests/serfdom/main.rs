@@ -6,6 +6,7 @@
 
 mod accessors;
 mod auto_join;
+mod cancellation;
 mod cluster;
 mod combinations;
 mod conditions;
@@ -27,6 +28,9 @@ mod queries;
 mod requests;
 #[cfg(any(feature = "quic", feature = "tls"))]
 mod secure;
+mod seeded;
+#[cfg(feature = "services")]
+mod services;
 #[cfg(feature = "config")]
 mod settings;
 mod snapshot;
@@ -36,6 +40,7 @@ mod threads;
 mod trust;
 mod virtual_time;
 mod wait;
+mod watches;
 
 use std::future::Future;
 use std::pin::Pin;

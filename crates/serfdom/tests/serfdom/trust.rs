@@ -332,3 +332,19 @@ fn wrong_kind_of_secret_names_the_cause_and_is_not_repeated() {
     assert_eq!(format!("{admin:?}"), "AdminKey(d75a980182b10ab7)");
     assert_eq!(format!("{credential:?}"), format!("Credential({:016x})", credential.invitation().id));
 }
+
+#[tokio::test(start_paused = true)]
+async fn service_beyond_the_role_is_refused_at_the_call() {
+    use serfdom::services::{Service, ServiceError};
+
+    let cluster = Cluster::new().await;
+    cluster.ops.trust().define_role(&cluster.admin, &web_role().with(Right::Service, "web")).await.unwrap();
+    // The node has not joined yet, so it must first learn its role.
+    let node =
+        start(changed(cluster.invite(2).await, |config| config.join.retry = vec![addr(&cluster.ops)])).await;
+
+    assert!(matches!(node.services().announce(Service::new("db", 80)).await, Err(ServiceError::Refused(_))));
+    let _web = node.services().announce(Service::new("web", 80)).await.unwrap();
+    let (watch, run_id) = (cluster.ops.services().watch("web"), node.local_member().unwrap().run_id());
+    until(|| watch.latest().is_some_and(|all| all.len() == 1 && all[0].run_id == run_id)).await;
+}

@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
+use serfdom::internal::apply_update;
 use serfdom::proto::serf::Readiness;
-use serfdom::{Condition, MemberUpdate, MemberUpdates, Serf};
+use serfdom::{MemberUpdate, MemberUpdates, Serf, Status};
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::locality::Locality;
-use serfdom_discovery::node::Node;
-use serfdom_discovery::outages::Outage;
-use serfdom_discovery::service::announcement::{AnnouncedState, Problem};
+use serfdom_discovery::service::announcement::Problem;
 use serfdom_discovery::view::View;
 
 use super::warnings::Warnings;
@@ -65,24 +64,15 @@ impl Follower {
     }
 
     fn apply(&mut self, update: MemberUpdate) {
-        let Some(mut node) = update.member.as_ref().and_then(Node::of) else {
-            self.warnings.set_announcement(&update.name, &[]);
-            return self.view.remove(&update.name);
-        };
-
-        let is_alive = node.is_alive();
-        if let Some(Condition { is_unreachable: true, since, cause, .. }) = update.condition
-            && !update.is_silent
-        {
-            node.outage = Some(Box::new(Outage::new(since, cause.as_str(), cause.to_string())));
-        }
-        self.view.insert(node, AnnouncedState::new(update.state, update.role));
+        let name = update.name.clone();
+        let is_alive = update.member.as_ref().is_some_and(|member| member.status == Status::Alive);
+        apply_update(&mut self.view, update);
 
         // The doctor reports what is beyond a role, with the command that allows it.
         let invalid =
-            self.view.problems(&update.name).filter(|it| is_alive && !matches!(it, Problem::BeyondRole(_)));
+            self.view.problems(&name).filter(|it| is_alive && !matches!(it, Problem::BeyondRole(_)));
         let warnings: Vec<_> = invalid.take(WARNINGS_MAX).map(ToString::to_string).collect();
-        self.warnings.set_announcement(&update.name, &warnings);
+        self.warnings.set_announcement(&name, &warnings);
     }
 
     fn examine_changes(&mut self, catalog: &Catalog) {

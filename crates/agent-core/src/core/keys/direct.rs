@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use serfdom::internal::rotation::envelope::{Envelope, PublicKey};
+use serfdom::internal::rotation::participant::{APPLY, Action, BEGIN, Order};
+use serfdom::internal::rotation::preparation::Preparation;
 use serfdom::{Key, Name, Serf};
 
-use super::envelope::{Envelope, PublicKey};
 use super::faults::Faults;
-use super::participant::{APPLY, Action, BEGIN, Order};
-use super::preparation::Preparation;
 use crate::core::peers::{PeerError, call_all};
 
 /// Longest wait for a change, which includes a sync of the member's disk.

@@ -1,13 +1,9 @@
 //! Commands that change or list the keys of all members, and the [rotation] that combines them.
 
 mod direct;
-mod envelope;
-mod exclusion_file;
 mod faults;
 mod gossip;
-pub mod participant;
 mod plan;
-mod preparation;
 pub(crate) mod rotation;
 
 use serfdom::{KeyReport, Member, Name, Serf, Status};

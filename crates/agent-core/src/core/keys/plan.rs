@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use serfdom::internal::rotation::participant::{CHECK, Readiness};
+use serfdom::proto::serf::Calls;
 use serfdom::proto::serf::trust::covers_name;
 use serfdom::trust::{Invitation, Role};
 use serfdom::{Member, Name, Serf, Status};
@@ -11,7 +13,6 @@ use serfdom_support::text::{logged_name, printable};
 
 use super::faults::{Faults, first_of};
 use super::gossip::KeyQueries;
-use super::participant::{CHECK, Readiness};
 use crate::core::peers::call_all;
 use crate::model::trust::key_fingerprints;
 
@@ -31,7 +32,8 @@ const UNKNOWN_KEYRING_FILE: &str = "does not report whether it has a keyring_fil
 const REPLACE_BEFORE_START: &str = "replace their keyring_file before they start: with the old key, they would join \
     the excluded machine, and `serf keys -install` would send it the new key";
 const NO_CALLS: &str = "can receive a key only through gossip, where an excluded member reads it (HashiCorp's Serf, \
-    Serfdom 48e933f, an embedded node, or tags of more than 509 bytes); upgrade it, or block the excluded machines in \
+    Serfdom 48e933f, an embedded node without the feature 'trust', or tags that leave no room for the mark); \
+    upgrade it, or block the excluded machines in \
     the firewall of every member, remove them with `serf force-leave -prune`, and run `serf keys -rotate`";
 
 /// Why a member with a valid invitation cannot fetch a key that it has missed, and the remedy.
@@ -101,7 +103,7 @@ impl<'a> Plan<'a> {
         let keys = key_fingerprints(serf, intents);
         plan.avoids_gossip =
             intents.iter().any(|intent| intent.exposed_keys.iter().any(|key| keys.contains(key)))
-                && plan.recipients.iter().all(Member::accepts_calls);
+                && plan.recipients.iter().all(|member| member.answers(Calls::Keys));
 
         plan.check_agents(&mut faults).await;
         faults.into_result()?;
@@ -269,14 +271,15 @@ impl<'a> Plan<'a> {
 
     async fn check_agents(&mut self, faults: &mut Faults) {
         let excluded = &self.options.excluded;
-        let agents = self.recipients.iter().filter(|member| member.accepts_calls());
+        let agents = self.recipients.iter().filter(|member| member.answers(Calls::Keys));
         let requests = agents.map(|member| (member.name.clone(), excluded)).collect();
 
         let results = call_all::<Readiness>(self.serf, CHECK, requests, CHECK_TIMEOUT).await;
 
         self.has_locks = !self.invited.is_empty()
             && results.iter().any(|(_, result)| result.as_ref().is_ok_and(|it| it.incomplete().is_some()));
-        for member in self.recipients.iter().filter(|member| self.is_direct() && !member.accepts_calls()) {
+        for member in self.recipients.iter().filter(|member| self.is_direct() && !member.answers(Calls::Keys))
+        {
             faults.add(&member.name, NO_CALLS);
         }
 

@@ -7,6 +7,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use serfdom::internal::rotation::envelope::PublicKey;
+use serfdom::internal::rotation::participant::{Action, Order, Participant, Readiness, Rejection};
 use serfdom::{Key, Serf};
 use serfdom_client::remote::keys::{Options, Progress, Recipient, Step};
 use serfdom_support::text::logged_name;
@@ -14,9 +16,7 @@ use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 use super::direct::{Sessions, prepare};
-use super::envelope::PublicKey;
 use super::faults::Faults;
-use super::participant::{Action, Order, Participant, Readiness, Rejection};
 use super::plan::Plan;
 use crate::history::History;
 
@@ -117,7 +117,7 @@ impl Rotations {
 
     /// Takes one step of that session.
     pub(crate) async fn apply(&self, order: Order) -> Result<(), Rejection> {
-        self.participant.apply(&self.serf, &self.history, order).await
+        self.participant.apply(&self.serf, |names| self.history.set_excluded(names), order).await
     }
 }
 

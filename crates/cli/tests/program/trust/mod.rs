@@ -3,6 +3,7 @@
 mod audit;
 mod bad_input;
 mod discovery;
+mod embedded;
 mod guards;
 mod invitations;
 mod key_exchange;

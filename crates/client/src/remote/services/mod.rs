@@ -6,10 +6,13 @@ mod check_settings;
 mod document;
 mod local;
 mod settings;
+mod watch;
 
 use serde::{Deserialize, Serialize};
 #[doc(inline)]
 pub use serfdom::duration::GoDuration;
+#[doc(no_inline)]
+pub use serfdom::services::{Instances, ServiceInstance, ServiceWatch};
 
 pub use self::check_settings::CheckSettings;
 pub use self::document::{ChangeDocument, CheckDocument, GroupDocument, InstanceDocument, ServiceDocument};
@@ -17,6 +20,9 @@ pub use self::local::{Applied, deregister, register, report, set_drained};
 #[doc(hidden)]
 pub use self::local::{Deregister, DrainService, Register, ReportService};
 pub use self::settings::{ServiceSettings, WEIGHT_DEFAULT};
+#[doc(hidden)]
+pub use self::watch::AwaitInstances;
+pub use self::watch::watch;
 use super::call::{CallError, send};
 use crate::{Client, operations};
 

@@ -171,7 +171,7 @@ impl Services {
     }
 
     /// What must survive a restart of a service. It is empty for an unknown ID.
-    pub(super) fn stored(&self, id: &str) -> StoredService {
+    pub fn stored(&self, id: &str) -> StoredService {
         self.entries.get(id).map(|entry| entry.stored(self.checks.defined(id))).unwrap_or_default()
     }
 

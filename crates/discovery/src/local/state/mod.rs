@@ -234,6 +234,10 @@ impl Local {
 
     // Reading
 
+    pub fn is_drained(&self) -> bool {
+        self.tags.is_drained()
+    }
+
     pub fn services(&self) -> &Services {
         &self.services
     }

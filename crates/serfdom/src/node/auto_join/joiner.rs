@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serfdom_proto::swim::{SeedCommand, SeedEvent};
 use tokio::sync::mpsc;
@@ -11,6 +12,10 @@ use crate::node::auto_join::progress::{JoinProgress, Reporter};
 use crate::node::endpoint::Endpoint;
 use crate::node::error::Error;
 use crate::node::join::{JoinTargets, Joined};
+use crate::runtime::timeout;
+
+/// Seeds in one network all answer within this time. The node calls slower ones in the background.
+const PATIENCE: Duration = Duration::from_millis(250);
 
 /// The future of a [`Joiner`]'s method.
 pub(in crate::node) type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -33,6 +38,9 @@ pub(in crate::node) trait Joiner: Send + Sync + 'static {
 
     /// Queues a command for a join list. It is dropped if the node has stopped.
     fn send(&self, list: u64, command: SeedCommand);
+
+    /// Ends the running joins that a peer has answered.
+    fn end_answered(&self);
 
     /// Whether the node has neither begun to leave nor stopped.
     fn is_alive(&self) -> bool;
@@ -65,17 +73,29 @@ pub(in crate::node) struct JoiningNode {
     pub(super) joiner: Arc<dyn Joiner>,
     pub(super) endpoint: Endpoint,
     reporter: Reporter,
+    /// The agent logs how many seeds have answered. Otherwise, the first answer leaves the others only [`PATIENCE`].
+    pub(super) awaits_all_seeds: bool,
 }
 
 impl JoiningNode {
     pub(in crate::node) fn new(joiner: impl Joiner, endpoint: Endpoint, reporter: Reporter) -> Self {
-        Self { joiner: Arc::new(joiner), endpoint, reporter }
+        Self { joiner: Arc::new(joiner), endpoint, reporter, awaits_all_seeds: true }
     }
 
     /// Resolves the addresses anew, and joins them once.
     pub(super) async fn join(&self, addresses: &[String]) -> Result<Joined, Error> {
         let targets = self.endpoint.resolve(addresses).await;
-        self.joiner.attempt(targets).await
+        let mut attempt = self.joiner.attempt(targets);
+        if self.awaits_all_seeds {
+            return attempt.await;
+        }
+
+        loop {
+            match timeout(&**self.endpoint.runtime(), PATIENCE, &mut attempt).await {
+                Some(result) => return result,
+                None => self.joiner.end_answered(),
+            }
+        }
     }
 
     pub(super) fn report(&self, progress: JoinProgress<'_>) {

@@ -23,7 +23,9 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Makes the join of a node's start. Then starts a task for the other joins, which ends with the node.
 pub(super) async fn start(joiner: impl Joiner, endpoint: Endpoint, mut config: JoinConfig) {
     let name = endpoint.name().clone();
-    let node = JoiningNode::new(joiner, endpoint, Arc::new(move |progress| log_progress(&name, progress)));
+    let mut node =
+        JoiningNode::new(joiner, endpoint, Arc::new(move |progress| log_progress(&name, progress)));
+    node.awaits_all_seeds = false;
 
     let mut unreached = Vec::new();
     if !config.start.is_empty() {
@@ -51,6 +53,7 @@ pub(super) async fn start(joiner: impl Joiner, endpoint: Endpoint, mut config: J
     let runtime = node.endpoint.runtime().clone();
     runtime.spawn(Box::pin(async move {
         tokio::select! {
+            biased;
             () = node.joiner.closed() => {}
             _ = async { tokio::join!(keep_joined, retry_unreached) } => {}
         }

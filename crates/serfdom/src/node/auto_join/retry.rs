@@ -74,6 +74,7 @@ impl RetryJoin {
 
         let joiner = self.node.joiner.clone();
         tokio::select! {
+            biased;
             () = self.run(&entries, reports) => {}
             () = joiner.closed() => {}
         }

@@ -55,6 +55,10 @@ impl Joiner for MembershipJoiner {
         let _ = self.requests.send(Command::Seeds(list, command));
     }
 
+    fn end_answered(&self) {
+        let _ = self.requests.send(Command::EndAnsweredJoins);
+    }
+
     fn is_alive(&self) -> bool {
         !self.requests.is_closed() && self.machine.read(|machine| !machine.gossip().local().state.is_gone())
     }

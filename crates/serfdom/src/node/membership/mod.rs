@@ -79,6 +79,9 @@ impl Membership {
     /// # Errors
     /// A setting is invalid, an address cannot be bound, no address to advertise is found, or there is no
     /// runtime.
+    ///
+    /// # Cancel safety
+    /// Dropping the future stops the node, and frees its port.
     pub async fn start(config: MembershipConfig) -> Result<(Self, Events<MembershipEvent>), StartError> {
         Self::start_with(config, Box::new(())).await
     }
@@ -105,6 +108,9 @@ impl Membership {
     ///
     /// # Errors
     /// See [`Membership::start`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future stops the node, and frees its port.
     pub async fn start_with(
         mut config: MembershipConfig,
         delegate: Box<dyn Delegate + Send>,
@@ -150,6 +156,9 @@ impl Membership {
     /// # Errors
     /// No member could be contacted; the message has the reason for each address. Or this member has shut
     /// down.
+    ///
+    /// # Cancel safety
+    /// Dropping the future cancels name resolution, but not contacts that have begun.
     pub async fn join(
         &self,
         addresses: impl IntoIterator<Item: AsRef<str>>,
@@ -163,17 +172,26 @@ impl Membership {
     ///
     /// # Errors
     /// The leave was not gossiped within the timeout; the member has left nevertheless. Or it has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn leave(&self, timeout: Duration) -> Result<(), MembershipError> {
         self.execute(|id| Command::Leave { id, timeout }).await?;
         Ok(())
     }
 
     /// Stops the member and waits until its port is free. Unless it left before, peers consider it failed.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn shutdown(&self) {
         self.inner.driver.shutdown().await;
     }
 
     /// Waits until the member has stopped, because of a [`Membership::shutdown`] or a fault.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
     pub async fn closed(&self) {
         self.inner.driver.closed().await;
     }
@@ -200,6 +218,9 @@ impl Membership {
     /// # Errors
     /// Nothing changed: the metadata is longer than 512 bytes, the delegate rejects it, or the member has
     /// left. Or it was not gossiped in time; the member continues to gossip it. Or the member has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn update_meta(
         &self,
         meta: impl Into<Vec<u8>>,
@@ -215,6 +236,9 @@ impl Membership {
     /// # Errors
     /// No ack arrived within the probe timeout, the peer has no name despite `require_node_names`, or the
     /// member has shut down.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
     pub async fn ping(&self, peer: Peer) -> Result<Duration, MembershipError> {
         let outcome = self.execute(|id| Command::Ping { id, peer }).await?;
         let Outcome::Pong(rtt) = outcome else { return Err(Closed.into()) };
@@ -226,6 +250,9 @@ impl Membership {
     ///
     /// # Errors
     /// The member has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn send(&self, to: Peer, message: impl Into<Vec<u8>>) -> Result<(), Closed> {
         let bytes = message.into();
         self.inner.driver.requests().send_and_wait(Command::Send { to, bytes }).await
@@ -236,6 +263,9 @@ impl Membership {
     /// # Errors
     /// The message is too long or the peer has no name despite `require_node_names`, and nothing was sent. Or
     /// the stream broke, and the peer may or may not have received the message. Or the member has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn send_reliable(&self, to: Peer, message: impl Into<Vec<u8>>) -> Result<(), MembershipError> {
         let bytes = message.into();
         self.execute(|id| Command::SendReliable { id, to, bytes }).await?;
@@ -252,6 +282,9 @@ impl Membership {
     ///
     /// # Errors
     /// The member has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn wake(&self) -> Result<(), Closed> {
         self.inner.driver.requests().send_and_wait(Command::Wake).await
     }

@@ -4,11 +4,11 @@ use std::mem;
 
 use serfdom_proto::serf::snapshot::Write;
 use serfdom_proto::serf::state::Stored;
-use serfdom_proto::serf::{self, Command, Node, Outcome, QueryKey, Readiness};
+use serfdom_proto::serf::{self, Calls, Command, Node, Outcome, QueryKey, Readiness};
+use serfdom_proto::swim::Instant;
 use serfdom_proto::wire::encrypt::Key;
-use tokio::sync::watch;
 
-use crate::clock::{self, Clock};
+use crate::clock::Clock;
 use crate::condition::TransitionObserver;
 use crate::driver::Driver;
 use crate::driver::diagnostics::DriverStats;
@@ -26,6 +26,7 @@ use crate::node::serf::running_queries::RunningQueries;
 use crate::node::serf::state_watch::{Subject, Watch, Watchers};
 use crate::node::serf::subscribers::Subscribers;
 use crate::node::serf::types::TypeFilter;
+use crate::signal::{Changes, Signal};
 use crate::stats::{MetricsObserver, MetricsSnapshot, Stats};
 use crate::store::keyring::KeyringWriter;
 
@@ -47,13 +48,16 @@ pub(crate) struct SerfHandler {
     commands: Commands,
     queries: RunningQueries,
     subscribers: Subscribers,
-    members_version: watch::Sender<u64>,
-    readiness: watch::Sender<Readiness>,
+    members_version: Published<u64>,
+    readiness: Published<Readiness>,
+    own_failures: OwnFailures,
     join_lists: ListSubscribers,
     watchers: Watchers,
     followers: Followers,
     /// Receives the requests of members.
     recipient: Option<Box<dyn Recipient>>,
+    /// Receives those that are calls of agents.
+    call_recipient: Option<Box<dyn Recipient>>,
     types: TypeFilter,
     observers: Observers,
     files: FileWriters,
@@ -76,12 +80,14 @@ impl SerfHandler {
             requests,
             queries: RunningQueries::default(),
             subscribers,
-            members_version: watch::Sender::new(0),
-            readiness: watch::Sender::new(Readiness::Joining),
+            members_version: Published::new(0),
+            readiness: Published::new(Readiness::Joining),
+            own_failures: OwnFailures::default(),
             join_lists: ListSubscribers::default(),
             watchers: Watchers::default(),
             followers: Followers::default(),
             recipient: None,
+            call_recipient: None,
             types,
             observers,
             files,
@@ -106,14 +112,14 @@ impl SerfHandler {
         &mut self.join_lists
     }
 
-    /// Follows the changes of the phase that inputs cause. The channel closes when the node stops.
-    pub(super) fn watch_readiness(&self) -> watch::Receiver<Readiness> {
-        self.readiness.subscribe()
+    /// Follows the changes of the phase that inputs cause. The signal ends when the node stops.
+    pub(super) fn watch_readiness(&self) -> Changes {
+        self.readiness.signal.subscribe()
     }
 
-    /// Follows the version of the member list. The channel closes when the node stops.
-    pub(super) fn watch_members(&self) -> watch::Receiver<u64> {
-        self.members_version.subscribe()
+    /// Follows the version of the member list. The signal ends when the node stops.
+    pub(super) fn watch_members(&self) -> Changes {
+        self.members_version.signal.subscribe()
     }
 
     /// Adds a watch of replicated state to the handler of a driver.
@@ -125,6 +131,11 @@ impl SerfHandler {
 
     pub(super) fn set_recipient(&mut self, recipient: Box<dyn Recipient>) {
         self.recipient = Some(recipient);
+    }
+
+    #[cfg(feature = "services")]
+    pub(super) fn set_call_recipient(&mut self, recipient: Box<dyn Recipient>) {
+        self.call_recipient = Some(recipient);
     }
 
     fn write_snapshot(&self, write: Write) {
@@ -200,7 +211,14 @@ impl EventHandler for SerfHandler {
                 self.followers.member_state_changed(name);
             }
             serf::Event::Request(request) => {
-                request::deliver(self.recipient.as_deref(), request, self.commands.clone(), &self.clock);
+                let calls =
+                    self.call_recipient.as_deref().filter(|_| request.body.starts_with(Calls::PREFIX));
+                request::deliver(
+                    calls.or(self.recipient.as_deref()),
+                    request,
+                    self.commands.clone(),
+                    &self.clock,
+                );
             }
             serf::Event::Seeds(list, event) => self.join_lists.publish(list, event),
             serf::Event::Snapshot(write) => self.write_snapshot(write),
@@ -212,15 +230,19 @@ impl EventHandler for SerfHandler {
     }
 
     fn before_turn(&mut self, node: &mut Node) {
-        if let Some(step) = clock::step().filter(|step| step.abs_diff(self.clock_step) >= CLOCK_STEP_MIN) {
+        if let Some(step) = self.clock.step().filter(|step| step.abs_diff(self.clock_step) >= CLOCK_STEP_MIN)
+        {
             self.clock_step = step;
             node.set_clock_step(step);
         }
     }
 
     fn after_turn(&mut self, node: &mut Node, driver: DriverStats) {
-        publish(&self.members_version, node.members_version());
-        publish(&self.readiness, node.readiness(self.clock.now()));
+        self.members_version.set(node.members_version());
+        self.readiness.set(node.readiness(self.clock.now()));
+        if self.own_failures.has_new(node, self.clock.now()) {
+            self.subscribers.publish(&Event::PresumedFailed);
+        }
         self.watchers.wake(node);
         self.followers.after_turn(node);
         for observe in &mut self.observers.turns {
@@ -240,7 +262,40 @@ impl EventHandler for SerfHandler {
     }
 }
 
-/// Wakes the receivers only if the value has changed.
-fn publish<T: Copy + PartialEq>(channel: &watch::Sender<T>, value: T) {
-    channel.send_if_modified(|published| mem::replace(published, value) != value);
+/// Wakes its readers only if the value has changed.
+struct Published<T> {
+    value: T,
+    signal: Signal,
+}
+
+impl<T: Copy + PartialEq> Published<T> {
+    fn new(value: T) -> Self {
+        Self { value, signal: Signal::default() }
+    }
+
+    fn set(&mut self, value: T) {
+        if mem::replace(&mut self.value, value) != value {
+            self.signal.notify();
+        }
+    }
+}
+
+/// Tells the failures of this run from those of an earlier one, of which a restarted node hears at its join.
+#[derive(Default)]
+struct OwnFailures {
+    count: u64,
+    joined_at: Option<Instant>,
+}
+
+impl OwnFailures {
+    fn has_new(&mut self, node: &Node, now: Instant) -> bool {
+        if node.member_count() > 1 {
+            self.joined_at.get_or_insert(now);
+        }
+
+        let count = node.gossip().refuted_accusations();
+        // No peer suspects a member sooner than that.
+        let is_of_this_run = |joined| now.since(joined) > node.config().gossip.probe_interval;
+        mem::replace(&mut self.count, count) != count && self.joined_at.is_some_and(is_of_this_run)
+    }
 }

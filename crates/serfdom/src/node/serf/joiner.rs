@@ -66,7 +66,10 @@ impl<A: NodeAddress> SerfJoiner<A> {
     /// Joins the peers. If that fails for lack of the current key, an invitation fetches the key and tries again.
     async fn contact(&self, peers: &[Peer]) -> Result<Outcome, Error> {
         let ignore_old = self.ignores_old_events();
-        let join = || self.requests.execute(|id| Command::Join { id, peers: peers.to_vec(), ignore_old });
+        let join = || {
+            self.requests
+                .execute_or(|id| Command::Join { id, peers: peers.to_vec(), ignore_old }, Command::Abandon)
+        };
         #[cfg_attr(not(feature = "trust"), expect(unused_mut, reason = "only the exchange changes it"))]
         let mut outcome = join().await?;
 
@@ -108,6 +111,10 @@ impl<A: NodeAddress> Joiner for SerfJoiner<A> {
 
     fn send(&self, list: u64, command: SeedCommand) {
         let _ = self.requests.send(Command::Seeds(list, command));
+    }
+
+    fn end_answered(&self) {
+        let _ = self.requests.send(Command::EndAnsweredJoins);
     }
 
     fn is_alive(&self) -> bool {

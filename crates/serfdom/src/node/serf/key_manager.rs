@@ -33,7 +33,7 @@ use crate::node::serf::local_keys::{store_keys, use_keys};
 /// ```
 ///
 /// A call fails only if its query could not be sent. Failures of single nodes are in the report; see
-/// [`KeyReport::check`]. Nodes that have received a change apply it even if the caller drops the future.
+/// [`KeyReport::check`].
 ///
 /// A member that has failed or left misses a change, and does not count as a failure: look for such members
 /// in [`Serf::members`]. [`KeyReport::stores_keys`] shows which nodes lose a change at their next start.
@@ -63,6 +63,9 @@ impl<I: Identity, A: NodeAddress> KeyManager<'_, I, A> {
     ///
     /// # Errors
     /// The query was not sent, and no key changed; see [`Serf::query`].
+    ///
+    /// # Cancel safety
+    /// If you drop the future, members may still apply the change. It is safe to repeat.
     pub async fn install(&self, key: impl AsRef<[u8]>) -> Result<KeyReport<I>, Error> {
         self.change(KeyOperation::Install, key.as_ref()).await
     }
@@ -71,6 +74,9 @@ impl<I: Identity, A: NodeAddress> KeyManager<'_, I, A> {
     ///
     /// # Errors
     /// The query was not sent, and no key changed; see [`Serf::query`].
+    ///
+    /// # Cancel safety
+    /// If you drop the future, members may still apply the change. It is safe to repeat.
     pub async fn use_primary(&self, key: impl AsRef<[u8]>) -> Result<KeyReport<I>, Error> {
         self.change(KeyOperation::Use, key.as_ref()).await
     }
@@ -80,6 +86,9 @@ impl<I: Identity, A: NodeAddress> KeyManager<'_, I, A> {
     ///
     /// # Errors
     /// The query was not sent, and no key changed; see [`Serf::query`].
+    ///
+    /// # Cancel safety
+    /// If you drop the future, members may still apply the change. It is safe to repeat.
     pub async fn remove(&self, key: impl AsRef<[u8]>) -> Result<KeyReport<I>, Error> {
         self.change(KeyOperation::Remove, key.as_ref()).await
     }
@@ -88,6 +97,9 @@ impl<I: Identity, A: NodeAddress> KeyManager<'_, I, A> {
     ///
     /// # Errors
     /// The query was not sent; see [`Serf::query`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
     pub async fn list(&self) -> Result<KeyReport<I>, Error> {
         let _lock = self.serf.key_lock().read().await;
         self.query(KeyOperation::List, b"").await

@@ -1,15 +1,19 @@
 //! The member list of a Serf node in the program's types, and the watch for its changes.
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
+use futures_core::Stream;
 use serfdom_proto::serf::{Member, Node};
 use serfdom_proto::swim::{Address, Name};
-use tokio::sync::watch;
 
 use crate::driver::shared::SharedMachine;
 use crate::identity::{Identity, NodeAddress};
 use crate::mutex::Mutex;
 use crate::node::serf::types::convert_member;
+use crate::signal::Changes;
 
 /// Converts the member list of a node once after each change. It does not keep the node running.
 pub(super) struct MemberList<I, A> {
@@ -17,8 +21,7 @@ pub(super) struct MemberList<I, A> {
     /// Locked before the node, and held during the conversion, so that the conversion does not delay the
     /// driver and is not repeated by each caller.
     cached: Mutex<Cached<I, A>>,
-    /// The version of the node's list.
-    changes: watch::Receiver<u64>,
+    changes: Changes,
 }
 
 struct Cached<I, A> {
@@ -28,9 +31,14 @@ struct Cached<I, A> {
 }
 
 impl<I: Identity, A: NodeAddress> MemberList<I, A> {
-    pub(super) fn new(node: Arc<SharedMachine<Node>>, changes: watch::Receiver<u64>) -> Self {
+    pub(super) fn new(node: Arc<SharedMachine<Node>>, changes: Changes) -> Self {
         let cached = Cached { version: 0, members: Arc::new([]) };
         Self { node, cached: Mutex::new(cached), changes }
+    }
+
+    #[cfg(feature = "services")]
+    pub(super) fn untyped(&self) -> MemberList<Name, Address> {
+        MemberList::new(self.node.clone(), self.changes.subscribe())
     }
 
     /// The current list.
@@ -51,13 +59,11 @@ impl<I: Identity, A: NodeAddress> MemberList<I, A> {
     }
 
     pub(super) fn watch(self: &Arc<Self>) -> MemberWatch<I, A> {
-        let mut changes = self.changes.clone();
-        changes.mark_unchanged();
-        MemberWatch { changes, list: self.clone() }
+        MemberWatch { changes: self.changes.subscribe(), has_begun: false, list: self.clone() }
     }
 }
 
-/// Waits for changes of the member list. Returned by [`Serf::watch_members`](crate::Serf::watch_members). It
+/// Follows the member list, also as a [`Stream`]. Returned by [`Serf::watch_members`](crate::Serf::watch_members). It
 /// does not keep the node running.
 ///
 /// ```
@@ -65,7 +71,7 @@ impl<I: Identity, A: NodeAddress> MemberList<I, A> {
 ///
 /// async fn count_alive_members(serf: &Serf) {
 ///     let mut watch = serf.watch_members();
-///     while let Some(members) = watch.changed().await {
+///     while let Some(members) = watch.next().await {
 ///         let alive = members.iter().filter(|member| member.status == Status::Alive).count();
 ///         println!("{alive} of {} members are alive", members.len());
 ///     }
@@ -74,16 +80,37 @@ impl<I: Identity, A: NodeAddress> MemberList<I, A> {
 #[derive(derive_more::Debug)]
 #[debug("MemberWatch")]
 pub struct MemberWatch<I = Name, A = Address> {
-    changes: watch::Receiver<u64>,
+    changes: Changes,
     list: Arc<MemberList<I, A>>,
+    has_begun: bool,
 }
 
 impl<I: Identity, A: NodeAddress> MemberWatch<I, A> {
+    /// The current member list at once, and from then on the same as [`Self::changed`]. This method is cancel safe.
+    pub async fn next(&mut self) -> Option<Arc<[Member<I, A>]>> {
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
+    }
+
     /// The member list after the next change. None when the node has shut down. Changes that follow each
     /// other quickly are returned together. This method is cancel safe.
     pub async fn changed(&mut self) -> Option<Arc<[Member<I, A>]>> {
-        self.changes.changed().await.ok()?;
+        self.changes.next().await?;
+        self.has_begun = true;
         Some(self.list.get())
+    }
+}
+
+impl<I: Identity, A: NodeAddress> Stream for MemberWatch<I, A> {
+    type Item = Arc<[Member<I, A>]>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if !self.has_begun {
+            self.has_begun = true;
+            self.changes.mark_seen();
+        } else if ready!(self.changes.poll_next(cx)).is_none() {
+            return Poll::Ready(None);
+        }
+        Poll::Ready(Some(self.list.get()))
     }
 }
 

@@ -8,7 +8,6 @@ use serfdom_proto::serf::state::MemberState;
 use serfdom_proto::serf::trust::Role;
 use serfdom_proto::serf::{Member, Node};
 use serfdom_proto::swim::{Address, Name};
-use tokio::sync::watch;
 
 use crate::clock::Dates;
 use crate::condition::Condition;
@@ -18,6 +17,7 @@ use crate::identity::{Identity, NodeAddress, convert_name};
 use crate::mutex::Mutex;
 use crate::node::error::Error;
 use crate::node::serf::types::convert_member;
+use crate::signal::{Changes, Signal};
 
 /// Returns the members that have changed in any way: status, tags, address, reachability or state. Returned by
 /// [`Serf::member_updates`](crate::Serf::member_updates). It does not keep the node running.
@@ -51,7 +51,7 @@ pub struct MemberUpdates<I = Name, A = Address> {
     node: Arc<SharedMachine<Node>>,
     /// It is only locked under the lock of the node.
     reader: Arc<Mutex<MemberReader>>,
-    signal: watch::Receiver<()>,
+    signal: Changes,
     types: PhantomData<fn() -> (I, A)>,
 }
 
@@ -78,7 +78,8 @@ pub struct MemberUpdate<I = Name, A = Address> {
 impl<I: Identity, A: NodeAddress> MemberUpdates<I, A> {
     pub(super) fn new(node: Arc<SharedMachine<Node>>) -> (Follower, Self) {
         let reader = Arc::new(Mutex::new(MemberReader::default()));
-        let (sender, signal) = watch::channel(());
+        let sender = Signal::default();
+        let signal = sender.subscribe();
         let follower = Follower { reader: Arc::downgrade(&reader), signal: sender, seen: None };
         (follower, Self { node, reader, signal, types: PhantomData })
     }
@@ -119,16 +120,15 @@ impl<I: Identity, A: NodeAddress> MemberUpdates<I, A> {
     /// # Errors
     /// The node has shut down.
     pub fn next_change(&self) -> impl Future<Output = Result<(), Error>> + Send + use<I, A> {
-        let mut signal = self.signal.clone();
-        signal.mark_unchanged();
-        async move { Ok(signal.changed().await.map_err(|_| Closed)?) }
+        let mut signal = self.signal.subscribe();
+        async move { Ok(signal.next().await.ok_or(Closed)?) }
     }
 }
 
 /// The node's side of [`MemberUpdates`].
 pub(super) struct Follower {
     reader: Weak<Mutex<MemberReader>>,
-    signal: watch::Sender<()>,
+    signal: Signal,
     seen: Option<Progress>,
 }
 
@@ -172,7 +172,7 @@ impl Followers {
             let progress = Some(Progress { members_version: node.members_version(), is_caught_up });
             if !changed.is_empty() || progress != follower.seen {
                 follower.seen = progress;
-                follower.signal.send_replace(());
+                follower.signal.notify();
             }
             true
         });

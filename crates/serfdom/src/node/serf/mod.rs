@@ -1,5 +1,7 @@
 //! [`Serf`], the handle to a node of a Serf cluster.
 
+#[cfg(feature = "services")]
+pub(crate) mod calls;
 pub(crate) mod files;
 pub(crate) mod handler;
 mod joiner;
@@ -11,7 +13,11 @@ pub(crate) mod member_list;
 pub(crate) mod member_updates;
 pub(crate) mod query_responses;
 pub(crate) mod request;
+#[cfg(feature = "trust")]
+pub mod rotation;
 mod running_queries;
+#[cfg(feature = "services")]
+pub(crate) mod services;
 mod start;
 pub(crate) mod state;
 mod state_watch;
@@ -23,17 +29,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[cfg(feature = "services")]
+use serfdom_discovery::health::DRAINED_TAG;
 use serfdom_proto::serf::{
     Command, Coordinate, Member, Node, NodeState, Outcome, Query, Readiness, Status, Tags,
 };
 use serfdom_proto::swim::{Address, CommandId, Name, Peer};
-use tokio::sync::{RwLock, watch};
+use tokio::sync::RwLock;
 
 use crate::clock::Dates;
 use crate::condition::Condition;
 use crate::config::Config;
 use crate::driver::Driver;
-use crate::driver::requests::Closed;
+use crate::driver::requests::{Closed, new_command_id};
 use crate::identity::{Identity, NodeAddress, convert_name};
 use crate::node::auto_join::joiner::JoiningNode;
 use crate::node::auto_join::progress::JoinProgress;
@@ -58,6 +66,7 @@ use crate::node::serf::subscribers::subscription;
 use crate::node::serf::types::{TypeFilter, convert_member};
 use crate::node::subscription::Events;
 use crate::runtime::timeout;
+use crate::signal::Changes;
 use crate::stats::Stats;
 use crate::store::flush::Flush;
 use crate::store::state::Problems;
@@ -108,7 +117,7 @@ struct Inner<I, A> {
     name: I,
     advertise: A,
     members: Arc<MemberList<I, A>>,
-    readiness: watch::Receiver<Readiness>,
+    readiness: Changes,
     key_lock: RwLock<()>,
     /// `None` without a credential or without encryption.
     #[cfg(feature = "trust")]
@@ -119,6 +128,8 @@ struct Inner<I, A> {
     problems: Problems,
     /// Capacity of each subscriber's queue.
     event_queue: usize,
+    #[cfg(feature = "services")]
+    discovery: Arc<services::Discovery>,
 }
 
 impl<I, A> fmt::Debug for Serf<I, A> {
@@ -140,8 +151,20 @@ impl Serf {
     /// # Errors
     /// A setting is invalid, the snapshot cannot be opened or read, an address cannot be bound, no address to
     /// advertise is found, or there is no runtime.
+    ///
+    /// # Cancel safety
+    /// Dropping the future stops the node, and frees its port.
     pub async fn start(config: Config) -> Result<(Self, Events), StartError> {
         Self::start_typed(config).await
+    }
+
+    /// Like [`Serf::start`], for the agent, which answers calls and announces its version itself.
+    ///
+    /// # Errors
+    /// See [`Serf::start`].
+    #[doc(hidden)]
+    pub async fn start_for_agent(config: Config) -> Result<(Self, Events), StartError> {
+        start::start_node(config, None, |_| {}).await
     }
 
     /// Whether the start has locked the data directory. With [`Config::survives_bad_disk`], a node may run without.
@@ -175,6 +198,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     ///
     /// # Errors
     /// See [`Serf::start`]. It also fails if the node's own name or address cannot be converted.
+    ///
+    /// # Cancel safety
+    /// Dropping the future stops the node, and frees its port.
     pub async fn start_typed(config: Config) -> Result<(Self, Events<Event<I, A>>), StartError> {
         start::start(config).await
     }
@@ -184,12 +210,14 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     ///
     /// The join contacts all addresses, and succeeds if one answers. It takes at most 10 seconds per 16 names
     /// to resolve, and three times [`stream_timeout`](serfdom_proto::swim::Config::stream_timeout) per 8
-    /// addresses. Concurrent joins run one after another. Dropping the future cancels name resolution, but
-    /// not contacts that have begun.
+    /// addresses. Concurrent joins run one after another.
     ///
     /// # Errors
     /// No node could be contacted; the message has the reason for each address. Or too many joins are
     /// waiting, or this node is leaving or has shut down.
+    ///
+    /// # Cancel safety
+    /// Dropping the future cancels a join that has not begun. Contacts that have begun continue, but hold up no later join.
     pub async fn join(&self, addresses: impl IntoIterator<Item: AsRef<str>>) -> Result<Joined<A>, Error> {
         let targets = self.inner.endpoint.resolve(addresses).await;
         self.joiner(OldEvents::Ignore).join(targets).await
@@ -200,6 +228,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     ///
     /// # Errors
     /// See [`Serf::join`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future cancels a join that has not begun. Contacts that have begun continue, but hold up no later join.
     pub async fn join_and_replay(
         &self,
         addresses: impl IntoIterator<Item: AsRef<str>>,
@@ -226,10 +257,14 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// answering peers until it is [shut down](Serf::shutdown) or dropped. This takes at most two
     /// `broadcast_timeout`s and one `leave_propagate_delay`. A second call waits for the first.
     ///
-    /// A node with shared values [hands them over](Serf::hand_over) first, and only logs if that fails.
+    /// A node with shared values [hands them over](Serf::hand_over) first, and only logs if that fails. Open
+    /// [requests](Serf::incoming_requests) have until the end of the first `broadcast_timeout` to finish.
     ///
     /// # Errors
     /// The node has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn leave(&self) -> Result<(), Error> {
         self.execute(|id| Command::Leave { id }).await?;
         Ok(())
@@ -242,6 +277,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// # Errors
     /// [`StateError::NotHandedOver`](crate::StateError::NotHandedOver) if the latest values may exist only on this node,
     /// which is no error for the last member of a cluster. Or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn hand_over(&self) -> Result<(), Error> {
         self.execute(|id| Command::HandOver { id }).await?;
         Ok(())
@@ -252,9 +290,20 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Pending calls return [`Error::Closed`]. The last state of the node can still be read.
     ///
     /// A node with shared values [hands them over](Serf::hand_over) first. Dropping the node does not.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn shutdown(&self) {
-        // The node logs a failure.
-        let _ = self.hand_over().await;
+        let (requests, id) = (self.inner.driver.requests().clone(), new_command_id());
+        let handed_over = requests.submit(id, Command::HandOver { id });
+        // A task, so that the node also stops if the caller drops this future.
+        self.inner.endpoint.runtime().spawn(Box::pin(async move {
+            // The node logs a failure.
+            let _ = handed_over.await;
+            requests.stop();
+        }));
+
+        self.closed().await;
         self.stop().await;
     }
 
@@ -290,6 +339,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     }
 
     /// Waits until the node has stopped, because of a [`Serf::shutdown`] or a fault.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
     pub async fn closed(&self) {
         self.inner.driver.closed().await;
     }
@@ -321,7 +373,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     ///
     /// async fn follow_backends(serf: &Serf) {
     ///     let mut watch = serf.watch_members();
-    ///     while watch.changed().await.is_some() {
+    ///     while watch.next().await.is_some() {
     ///         let mut backends = serf.conditions();
     ///         backends.retain(|(member, condition)| member.status == Status::Alive && !condition.is_unreachable);
     ///         println!("{} backends", backends.len());
@@ -382,8 +434,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         self.read(Node::absent_members)
     }
 
-    /// Returns a watch that waits for changes of the member list, or of a [condition](Serf::conditions). The first
-    /// one may already have happened.
+    /// Follows the member list. A change of a [condition](Serf::conditions) or of a [run ID](Member::run_id) counts too.
     pub fn watch_members(&self) -> MemberWatch<I, A> {
         self.inner.members.watch()
     }
@@ -466,21 +517,35 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         Some(from.distance_to(&to))
     }
 
-    /// Replaces all tags of this node. They take effect at once. The call returns when they have been
+    /// Replaces all tags of this node, except the one of an operator's drain. They take effect at once. The call returns when they have been
     /// gossiped.
     ///
     /// # Errors
     /// The tags are too long, the node's policy rejects them or the node has left, and nothing changed. Or they
     /// were not gossiped in time; the node keeps gossiping them. Or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn set_tags(&self, tags: Tags) -> Result<(), Error> {
-        self.execute(|id| Command::SetTags { id, tags }).await?;
-        Ok(())
+        #[cfg(feature = "services")]
+        let discovery = self.inner.discovery.clone();
+        self.change_tags(move |current| {
+            #[cfg(feature = "services")]
+            let drain = current.remove_entry(DRAINED_TAG).filter(|_| discovery.is_drained());
+            *current = tags;
+            #[cfg(feature = "services")]
+            current.extend(drain);
+        })
+        .await
     }
 
     /// Adds or replaces one tag of this node, and keeps the others. Concurrent calls lose no tag.
     ///
     /// # Errors
     /// See [`Serf::set_tags`].
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn set_tag(&self, key: impl Into<String>, value: impl Into<String>) -> Result<(), Error> {
         let key = key.into();
         let value = value.into();
@@ -491,6 +556,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     ///
     /// # Errors
     /// See [`Serf::set_tags`].
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn remove_tag(&self, key: impl Into<String>) -> Result<(), Error> {
         let key = key.into();
         self.change_tags(move |tags| drop(tags.remove(&key))).await
@@ -516,6 +584,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     ///
     /// # Errors
     /// The event is longer than `user_event_size_limit` and was not sent, or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn user_event(
         &self,
         name: impl Into<Name>,
@@ -545,6 +616,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// # Errors
     /// The query was not sent: it is longer than `query_size_limit` or than a datagram, it has too many
     /// recipients, or this node's protocol version is below 4. Or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the query, but members may still receive it.
     pub async fn query(&self, query: Query) -> Result<QueryResponses<I>, Error> {
         QueryResponses::start(self.inner.driver.requests(), query, self.inner.endpoint.clock()).await
     }
@@ -566,6 +640,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// # Errors
     /// A [`RequestError`](crate::RequestError): the member is not alive, does not run Serfdom, has rejected the request,
     /// or has not responded in time. Or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Dropping the future frees the slot of the request at once. The member may still handle it.
     pub async fn request(
         &self,
         to: impl Into<I>,
@@ -574,14 +651,15 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     ) -> Result<Vec<u8>, Error> {
         let to = to.into().to_name();
         let body = body.into();
-        let outcome = self.execute(|id| Command::Request { id, to, body, timeout }).await?;
+        let request = |id| Command::Request { id, to, body, timeout };
+        let outcome = self.inner.driver.requests().execute_or(request, Command::Abandon).await?;
         let Outcome::Response(response) = outcome else { return Err(Closed.into()) };
         Ok(response)
     }
 
     /// Receives the [requests](Serf::request) of members from now on. A node has one such queue: a second call ends the
-    /// first. Without one, the node rejects requests. It also rejects them while 4,096 requests or 64 MiB wait for
-    /// a response.
+    /// first. Without one, the node rejects requests. It also rejects them while 4,096 requests or 64 MiB of the same
+    /// member wait for a response.
     pub fn incoming_requests(&self) -> Events<Request<I>> {
         let (recipient, requests) = request::queue();
         self.inner.driver.subscribe(|handler| handler.set_recipient(recipient));
@@ -591,6 +669,11 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     #[cfg(feature = "trust")]
     pub(crate) fn driver(&self) -> &Driver<SerfHandler> {
         &self.inner.driver
+    }
+
+    #[cfg(feature = "services")]
+    pub(crate) fn clock(&self) -> crate::clock::Clock {
+        self.inner.endpoint.clock()
     }
 
     /// Reads, writes and watches the values that all members share.
@@ -613,9 +696,12 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     ///
     /// # Errors
     /// The node has shut down, or it [exchanges no state](crate::StateError::Unmarked).
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
     pub async fn caught_up(&self) -> Result<(), Error> {
         for subject in [Subject::Confirmation, Subject::MemberStates] {
-            SerfHandler::watch(&self.inner.driver, subject).next(|_, _| Ok(())).await?;
+            SerfHandler::watch(&self.inner.driver, subject).caught_up().await?;
         }
         Ok(())
     }
@@ -623,7 +709,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Waits until the shared values are confirmed, or are the best that this node could get in time.
     #[doc(hidden)]
     pub async fn wait_for_values(&self) -> Result<(), Error> {
-        SerfHandler::watch(&self.inner.driver, Subject::Service).next(|_, _| Ok(())).await
+        SerfHandler::watch(&self.inner.driver, Subject::Service).caught_up().await
     }
 
     /// See [`Node::has_partial_view`].
@@ -643,9 +729,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// a deadline, and the longest lasts 8 s. Returns the phase that the node has reached.
     #[doc(hidden)]
     pub async fn wait_for_readiness(&self, wanted: Readiness) -> Readiness {
-        let mut changes = self.inner.readiness.clone();
+        let mut changes = self.inner.readiness.subscribe();
         loop {
-            changes.mark_unchanged();
+            changes.mark_seen();
             let now = self.inner.endpoint.clock().now();
             let (phase, end) = self.read(|node| {
                 let phase = node.readiness(now);
@@ -655,8 +741,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
                 return phase;
             }
 
-            let change = timeout(&**self.inner.endpoint.runtime(), end.since(now), changes.changed()).await;
-            if let Some(Err(_)) = change {
+            let change = timeout(&**self.inner.endpoint.runtime(), end.since(now), changes.next()).await;
+            if change == Some(None) {
                 return phase;
             }
         }
@@ -668,6 +754,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// # Errors
     /// The message was not gossiped in time; the node continues to gossip it. Or the name is too long for
     /// gossip, and the change applies on this node only. Or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn force_leave(&self, name: impl Into<I>) -> Result<(), Error> {
         let name = name.into().to_name();
         self.execute(|id| Command::ForceLeave { id, name, prune: false }).await?;
@@ -678,6 +767,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     ///
     /// # Errors
     /// See [`Serf::force_leave`].
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn force_leave_and_prune(&self, name: impl Into<I>) -> Result<(), Error> {
         let name = name.into().to_name();
         self.execute(|id| Command::ForceLeave { id, name, prune: true }).await?;
@@ -702,6 +794,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// # Errors
     /// No ack arrived within the probe timeout; the peer does not become suspect because of that. Or the peer
     /// has no name despite `require_node_names`. Or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
     pub async fn ping(&self, peer: Peer) -> Result<Duration, Error> {
         let outcome = self.execute(|id| Command::Ping { id, peer }).await?;
         let Outcome::Pong(rtt) = outcome else { return Err(Closed.into()) };
@@ -754,6 +849,42 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// The address that peers use to reach this node.
     pub fn advertise_addr(&self) -> &A {
         &self.inner.advertise
+    }
+
+    /// A handle for the node's own tasks, which must not keep it running.
+    #[cfg(feature = "services")]
+    fn detached(&self) -> Serf {
+        let inner = &*self.inner;
+        let inner = Inner {
+            driver: inner.driver.detached(),
+            endpoint: inner.endpoint.clone(),
+            name: inner.endpoint.name().clone(),
+            advertise: inner.endpoint.advertise_addr().clone(),
+            members: Arc::new(inner.members.untyped()),
+            readiness: inner.readiness.subscribe(),
+            key_lock: RwLock::new(()),
+            #[cfg(feature = "trust")]
+            key_exchange: inner.key_exchange.clone(),
+            types: inner.types.clone(),
+            flushes: Vec::new(),
+            problems: Problems::default(),
+            event_queue: inner.event_queue,
+            discovery: inner.discovery.clone(),
+        };
+        Serf { inner: Arc::new(inner) }
+    }
+
+    /// Runs a task until the node stops.
+    #[cfg(feature = "services")]
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let requests = self.inner.driver.requests().clone();
+        self.inner.endpoint.runtime().spawn(Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = requests.closed() => {}
+                () = task => {}
+            }
+        }));
     }
 
     fn joiner(&self, old_events: OldEvents) -> SerfJoiner<A> {

@@ -49,6 +49,9 @@ impl<I> Request<I> {
     /// # Errors
     /// Nothing was sent: the body is longer than 1 MiB, the request is answered already, or the deadline has passed.
     /// Or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn respond(&self, body: impl Into<Vec<u8>>) -> Result<(), Error> {
         self.responder.send(Ok(body.into())).await
     }
@@ -57,6 +60,9 @@ impl<I> Request<I> {
     ///
     /// # Errors
     /// The request is answered already, the deadline has passed, or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn reject(&self, reason: impl Into<String>) -> Result<(), Error> {
         self.responder.send(Err(reason.into())).await
     }

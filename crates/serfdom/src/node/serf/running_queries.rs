@@ -1,6 +1,6 @@
 //! Routes the replies to the queries of this node to their callers.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use serfdom_proto::serf::{QueryOutcome, QueryReply};
 use serfdom_proto::swim::CommandId;
@@ -19,7 +19,7 @@ pub(super) enum QueryPart {
 /// The queue of each running query, by the ID of its command.
 #[derive(Default)]
 pub(super) struct RunningQueries {
-    queues: HashMap<CommandId, EventSender<QueryPart>>,
+    queues: BTreeMap<CommandId, EventSender<QueryPart>>,
 }
 
 impl RunningQueries {

@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use serfdom_proto::serf::{self, Node};
+use serfdom_proto::serf::{self, Calls, Node};
 use tokio::sync::RwLock;
 
 use crate::config::{Config, MembershipConfig};
@@ -28,9 +28,26 @@ use crate::node::subscription::Events;
 /// A running node with its first subscription.
 type Started<I, A> = (Serf<I, A>, Events<Event<I, A>>);
 
-/// Starts a node, and makes the join of its start.
+/// Starts the node of a program, which answers the calls of agents by itself.
+#[cfg(feature = "services")]
 pub(super) async fn start<I: Identity, A: NodeAddress>(
     mut config: Config,
+) -> Result<Started<I, A>, StartError> {
+    let server = super::calls::CallServer::prepare(&mut config)?;
+    let calls = if cfg!(feature = "trust") { Calls::Keys } else { Calls::Maintenance };
+    start_node(config, Some(calls), |serf| server.serve(serf.detached())).await
+}
+
+#[cfg(not(feature = "services"))]
+pub(super) async fn start<I: Identity, A: NodeAddress>(config: Config) -> Result<Started<I, A>, StartError> {
+    start_node(config, Some(Calls::None), |_| {}).await
+}
+
+/// Starts a node, and makes the join of its start. `calls` is `None` for the node of an agent.
+pub(super) async fn start_node<I: Identity, A: NodeAddress>(
+    mut config: Config,
+    calls: Option<Calls>,
+    before_join: impl FnOnce(&Serf<I, A>),
 ) -> Result<Started<I, A>, StartError> {
     let name = config.serf.gossip.name.clone();
     let name = convert_name(&name).map_err(|reason| StartError::Identity { name, reason })?;
@@ -45,7 +62,10 @@ pub(super) async fn start<I: Identity, A: NodeAddress>(
 
     let files = files::open(&config).await?;
     let binding = endpoint::bind(MembershipConfig::from(config.clone()))?;
+    config.serf.embedded =
+        calls.filter(|_| config.agent_version.is_empty()).map(|calls| (calls, binding.endpoint.random()));
     let (serf, events) = run(name, config, files, binding).await?;
+    before_join(&serf);
 
     auto_join::start(serf.joiner(old_events), serf.inner.endpoint.clone(), join).await;
     Ok((serf, events))
@@ -58,6 +78,8 @@ async fn run<I: Identity, A: NodeAddress>(
     mut files: OpenFiles,
     binding: Binding,
 ) -> Result<Started<I, A>, StartError> {
+    #[cfg(feature = "services")]
+    let discovery = Arc::new(super::services::Discovery::new(&config));
     let requests = RequestQueue::new();
     #[cfg(feature = "trust")]
     let (binding, key_exchange) = KeyExchange::start(&config, binding, requests.sender()).await;
@@ -115,6 +137,8 @@ async fn run<I: Identity, A: NodeAddress>(
         flushes,
         problems,
         event_queue: config.event_queue,
+        #[cfg(feature = "services")]
+        discovery,
     };
     Ok((Serf { inner: Arc::new(inner) }, events))
 }

@@ -3,18 +3,20 @@
 //! A watch holds each key at most once, so a slow reader misses nothing and takes bounded memory.
 
 use std::collections::BTreeSet;
+use std::future::poll_fn;
 use std::mem;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use serfdom_proto::serf::Node;
 use serfdom_proto::serf::state::StateError;
 use serfdom_proto::swim::Name;
-use tokio::sync::watch;
 
 use crate::driver::requests::Closed;
 use crate::driver::shared::SharedMachine;
 use crate::mutex::Mutex;
 use crate::node::error::Error;
+use crate::signal::{Changes, Signal};
 
 /// What a watch follows.
 #[derive(Debug, Clone)]
@@ -62,33 +64,40 @@ struct Shared {
 pub(crate) struct Watch {
     node: Arc<SharedMachine<Node>>,
     shared: Arc<Shared>,
-    wake: watch::Receiver<()>,
+    wake: Changes,
 }
 
 /// The node's side of a watch. Dropping it ends the watch.
 pub(crate) struct Watcher {
     shared: Arc<Shared>,
-    wake: watch::Sender<()>,
+    wake: Signal,
 }
 
 impl Watch {
     pub(crate) fn new(node: Arc<SharedMachine<Node>>, subject: Subject) -> (Watcher, Self) {
         let shared = Arc::new(Shared { subject, unread: Mutex::new(Unread::Everything) });
-        let (sender, wake) = watch::channel(());
+        let sender = Signal::default();
+        let wake = sender.subscribe();
         (Watcher { shared: shared.clone(), wake: sender }, Self { node, shared, wake })
     }
 
+    /// Waits until the node has caught up.
+    pub(crate) async fn caught_up(mut self) -> Result<(), Error> {
+        poll_fn(|cx| self.poll(cx, |_, _| Ok(()))).await
+    }
+
     /// Waits until the node has caught up and something is unread, and passes that to `read`.
-    pub(crate) async fn next<T>(
+    pub(crate) fn poll<T>(
         &mut self,
+        cx: &Context<'_>,
         read: impl Fn(&Node, Unread) -> Result<T, StateError>,
-    ) -> Result<T, Error> {
+    ) -> Poll<Result<T, Error>> {
         loop {
-            self.wake.mark_unchanged();
+            self.wake.mark_seen();
             match self.node.read(|node| self.take(node)?.map(|unread| read(node, unread)).transpose()) {
-                Ok(Some(result)) => return Ok(result),
-                Ok(None) | Err(StateError::NotCaughtUp) => self.wake.changed().await.map_err(|_| Closed)?,
-                Err(error) => return Err(error.into()),
+                Ok(Some(result)) => return Poll::Ready(Ok(result)),
+                Ok(None) | Err(StateError::NotCaughtUp) => ready!(self.wake.poll_next(cx)).ok_or(Closed)?,
+                Err(error) => return Poll::Ready(Err(error.into())),
             }
         }
     }
@@ -129,12 +138,12 @@ impl Watchers {
 
     /// Wakes the watches that have something to return, and removes those that are gone.
     pub(crate) fn wake(&mut self, node: &Node) {
-        self.0.retain(|watcher| !watcher.wake.is_closed());
+        self.0.retain(|watcher| watcher.wake.has_readers());
 
         for Watcher { shared, wake } in &self.0 {
             let has_news = !shared.unread.lock().is_empty();
             if has_news && shared.subject.check_caught_up(node) != Err(StateError::NotCaughtUp) {
-                wake.send_replace(());
+                wake.notify();
             }
         }
     }

@@ -102,6 +102,7 @@ pub(super) fn convert_event<I: Identity, A: NodeAddress>(event: &Event) -> Optio
             let source = convert_name(&event.source).ok()?;
             Some(Event::Query(event.with_source(source)))
         }
+        Event::PresumedFailed => Some(Event::PresumedFailed),
         Event::Lagged(count) => Some(Event::Lagged(*count)),
         Event::NameLost { ours, all } => Some(Event::NameLost { ours: *ours, all: *all }),
     }

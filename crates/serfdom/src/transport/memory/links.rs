@@ -1,15 +1,23 @@
-//! The cuts of an in-memory network, and streams that hang while their link is cut.
+//! The faults of an in-memory network, and streams that suffer its cuts and its delay.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
+use std::io::Read;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
-use tokio::sync::watch;
 
+use crate::mutex::Mutex;
 use crate::net::Boxed;
+use crate::runtime::Runtime;
+use crate::signal::{Changes, Signal};
+
+/// Unread bytes in one direction of a connection. At this limit the writer waits.
+pub(super) const WINDOW: usize = 256 << 10;
 
 /// The links of a network that carry nothing.
 #[derive(Debug, Default)]
@@ -32,53 +40,86 @@ impl Cuts {
     }
 }
 
+/// What is wrong with a network.
+#[derive(Debug, Default)]
+pub(super) struct Faults {
+    pub(super) cuts: Cuts,
+    /// Notified when the cuts change.
+    pub(super) signal: Signal,
+    pub(super) delay: Duration,
+    pub(super) loss: f64,
+}
+
 /// The path between two addresses.
 #[derive(Clone)]
 pub(super) struct Link {
-    pub(super) cuts: watch::Receiver<Cuts>,
-    pub(super) from: SocketAddr,
-    pub(super) to: SocketAddr,
+    faults: Arc<Mutex<Faults>>,
+    changes: Changes,
+    ends: [SocketAddr; 2],
+    runtime: Arc<dyn Runtime>,
 }
 
 impl Link {
-    /// Waits until the link is not cut, or the network is gone.
-    pub(super) async fn open(mut self) {
-        drop(self.cuts.wait_for(|cuts| !cuts.separates(self.from, self.to)).await);
-    }
-
-    fn is_cut(&self) -> bool {
-        self.cuts.borrow().separates(self.from, self.to)
-    }
-}
-
-/// Lets one direction of a stream wait for its link.
-struct LinkWait {
-    link: Link,
-    opening: Option<Boxed<()>>,
-}
-
-impl LinkWait {
-    fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.link.is_cut() {
-            let opening = self.opening.get_or_insert_with(|| Box::pin(self.link.clone().open()));
-            ready!(opening.as_mut().poll(cx));
+    pub(super) fn new(
+        faults: &Arc<Mutex<Faults>>,
+        ends: [SocketAddr; 2],
+        runtime: &Arc<dyn Runtime>,
+    ) -> Self {
+        Self {
+            faults: faults.clone(),
+            changes: faults.lock().signal.subscribe(),
+            ends,
+            runtime: runtime.clone(),
         }
-        self.opening = None;
+    }
+
+    /// Waits until the link is not cut.
+    pub(super) fn poll_open(&mut self, cx: &Context<'_>) -> Poll<()> {
+        while self.faults.lock().cuts.separates(self.ends[0], self.ends[1]) {
+            ready!(self.changes.poll_next(cx));
+        }
         Poll::Ready(())
+    }
+
+    /// The time of one trip. `None` without a delay.
+    pub(super) fn trip(&self) -> Option<Boxed<()>> {
+        let delay = self.faults.lock().delay;
+        (!delay.is_zero()).then(|| self.runtime.sleep_until(self.runtime.now() + delay))
     }
 }
 
 /// One end of a connection. During a cut it receives nothing, and its writes only fill the buffer.
 pub(super) struct LinkStream {
     stream: DuplexStream,
-    reading: LinkWait,
-    writing: LinkWait,
+    reading: Link,
+    writing: Link,
+    /// What the peer has written. It can be read when `trip` has ended.
+    in_flight: VecDeque<u8>,
+    trip: Option<Boxed<()>>,
 }
 
 impl LinkStream {
     pub(super) fn new(stream: DuplexStream, link: &Link) -> Self {
-        let wait = || LinkWait { link: link.clone(), opening: None };
-        Self { stream, reading: wait(), writing: wait() }
+        Self { stream, reading: link.clone(), writing: link.clone(), in_flight: VecDeque::new(), trip: None }
+    }
+
+    /// Starts the trip of all bytes that the peer has written so far.
+    fn poll_departure(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut chunk = [0; 8 << 10];
+        while self.in_flight.len() < WINDOW {
+            let mut chunk = ReadBuf::new(&mut chunk);
+            if Pin::new(&mut self.stream).poll_read(cx, &mut chunk)?.is_pending() && self.in_flight.is_empty()
+            {
+                return Poll::Pending;
+            }
+            if chunk.filled().is_empty() {
+                break;
+            }
+            self.in_flight.extend(chunk.filled());
+        }
+
+        self.trip = self.reading.trip();
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -89,7 +130,17 @@ impl AsyncRead for LinkStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         ready!(self.reading.poll_open(cx));
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+        if self.in_flight.is_empty() && self.trip.is_none() {
+            ready!(self.poll_departure(cx))?;
+        }
+        if let Some(trip) = &mut self.trip {
+            ready!(trip.as_mut().poll(cx));
+            self.trip = None;
+        }
+
+        let count = self.in_flight.read(buffer.initialize_unfilled())?;
+        buffer.advance(count);
+        Poll::Ready(Ok(()))
     }
 }
 

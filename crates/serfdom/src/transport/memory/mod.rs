@@ -3,36 +3,38 @@
 mod links;
 
 use std::collections::BTreeMap;
-use std::future::ready;
+use std::future::{poll_fn, ready};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
 
-use serfdom_proto::swim::{Address, Name};
+use serfdom_proto::swim::{Address, Name, Rng};
 use tokio::io::{DuplexStream, duplex};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
-use self::links::{Cuts, Link, LinkStream, pair};
+use self::links::{Cuts, Faults, Link, LinkStream, WINDOW, pair};
 use super::{BindError, Sockets, Transport};
 use crate::mutex::Mutex;
 use crate::net::{Connecting, Connection, Datagrams, Dialer, Listener};
 use crate::runtime::Runtime;
+use crate::runtime::process::{Process, Seeded};
+use crate::runtime::sealed::Sealed;
+use crate::signal::Signal;
 
 /// Queued datagrams per node. Further ones are dropped, as by the buffer of a socket.
 const DATAGRAMS_MAX: usize = 4096;
 /// Queued connections per listener. Further ones are refused.
 const BACKLOG: usize = 128;
-/// Unread bytes in one direction of a connection. At this limit the writer waits.
-const WINDOW: usize = 256 << 10;
 /// Ports that are assigned if port 0 is requested.
 const FREE_PORTS: std::ops::RangeInclusive<u16> = 49_152..=65_535;
 
 /// An in-memory network. Clones share the network, so nodes that are bound to one clone are reachable through
 /// all of them. Give each node a clone as its [`crate::Config::transport`], and an IP address of its own to bind.
 ///
-/// With tokio's clock paused, as by `#[tokio::test(start_paused = true)]`, the nodes run on virtual time. The network
-/// has no delay. [`Memory::cut`] and [`Memory::isolate`] simulate its faults.
+/// With tokio's clock paused, as by `#[tokio::test(start_paused = true)]`, the nodes run on virtual time. Its methods
+/// add delay, loss, partitions and crashes, and [`Memory::seeded`] makes a run repeatable.
 ///
 /// ```no_run
 /// use std::sync::Arc;
@@ -58,15 +60,34 @@ const FREE_PORTS: std::ops::RangeInclusive<u16> = 49_152..=65_535;
 #[derive(Debug, Clone, Default)]
 pub struct Memory(Arc<Mutex<Network>>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Network {
     ports: BTreeMap<SocketAddr, Port>,
-    cuts: watch::Sender<Cuts>,
+    faults: Arc<Mutex<Faults>>,
+    rng: Rng,
+    /// Whether the nodes take their random numbers from `rng` too.
+    is_seeded: bool,
+    /// When the first node started.
+    origin: Option<Instant>,
+}
+
+impl Default for Network {
+    fn default() -> Self {
+        Self {
+            ports: BTreeMap::new(),
+            faults: Arc::default(),
+            rng: Rng::from_seed([0; 32]),
+            is_seeded: false,
+            origin: None,
+        }
+    }
 }
 
 /// The queues of a bound address. It is free again when their receivers are dropped.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 struct Port {
+    /// Ends the tasks of its node.
+    kill: Option<Signal>,
     datagrams: mpsc::Sender<Datagram>,
     connections: mpsc::Sender<(LinkStream, Address)>,
 }
@@ -77,6 +98,15 @@ impl Memory {
     /// An empty network.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// An empty network on which the same seed gives the same run. Its nodes take their random numbers from the seed, and
+    /// their date begins at 2027-01-01. That needs one thread, a paused clock, fixed keys and credentials, and no files.
+    ///
+    /// Predictable numbers would break encryption, so they reach only nodes whose transport is this network itself.
+    pub fn seeded(seed: u64) -> Self {
+        let rng = Rng::from_seed(std::array::from_fn(|at| seed.to_le_bytes()[at % 8]));
+        Self(Arc::new(Mutex::new(Network { rng, is_seeded: true, ..Network::default() })))
     }
 
     /// Cuts the link between the nodes at two [bound addresses](crate::Serf::local_addr), in both directions.
@@ -107,41 +137,93 @@ impl Memory {
         self.change_cuts(|cuts| *cuts = Cuts::default());
     }
 
+    /// [Cuts](Memory::cut) all links between two groups of addresses. [`Memory::heal_all`] ends it.
+    pub fn partition(&self, one: &[SocketAddr], other: &[SocketAddr]) {
+        let pairs = one.iter().flat_map(|&a| other.iter().map(move |&b| pair(a, b)));
+        self.change_cuts(|cuts| cuts.pairs.extend(pairs));
+    }
+
+    /// Delays datagrams and streams by this time in each direction. There is no delay at first.
+    pub fn set_delay(&self, delay: Duration) {
+        self.0.lock().faults.lock().delay = delay;
+    }
+
+    /// Drops this share of the datagrams, such as 0.1 for a tenth. Streams lose nothing, like TCP.
+    ///
+    /// # Panics
+    /// If the share is not from 0 to 1.
+    pub fn set_loss(&self, share: f64) {
+        assert!((0.0..=1.0).contains(&share), "the loss is {share}; give a share from 0 to 1");
+        self.0.lock().faults.lock().loss = share;
+    }
+
+    /// Ends the node at an address like `kill -9`: it sends nothing more, hands nothing over, and its peers find the port
+    /// closed. Its handles fail with [`Closed`](crate::Closed). [Isolate](Memory::isolate) it first for a power failure.
+    ///
+    /// The address is free at once. Await [`Serf::shutdown`](crate::Serf::shutdown) before you reuse the node's files.
+    ///
+    /// # Panics
+    /// If the node uses another transport that wraps this network, because only the network's own nodes can be killed.
+    pub fn kill(&self, node: SocketAddr) {
+        let Some(port) = self.0.lock().ports.remove(&node) else { return };
+        port.kill.expect("the transport of this node is not the in-memory network itself").notify();
+    }
+
     fn change_cuts(&self, change: impl FnOnce(&mut Cuts)) {
-        self.0.lock().cuts.send_modify(change);
+        let faults = self.0.lock().faults.clone();
+        let mut faults = faults.lock();
+        change(&mut faults.cuts);
+        faults.signal.notify();
     }
 
-    fn link(&self, from: SocketAddr, to: SocketAddr) -> Link {
-        Link { cuts: self.0.lock().cuts.subscribe(), from, to }
-    }
-
-    /// The queues of an address. None if it is not bound, or the link to it is cut.
-    fn reachable_port(&self, from: SocketAddr, to: SocketAddr) -> Option<Port> {
-        let network = self.0.lock();
-        if network.cuts.borrow().separates(from, to) {
+    /// The queue for a datagram, and its delay. As in a real network, it is lost if the address is not bound.
+    fn route(&self, from: SocketAddr, to: SocketAddr) -> Option<(mpsc::Sender<Datagram>, Duration)> {
+        let Network { ports, faults, rng, .. } = &mut *self.0.lock();
+        let faults = faults.lock();
+        if faults.cuts.separates(from, to) || rng.unit() < faults.loss {
             return None;
         }
-        network.ports.get(&to).cloned()
+        Some((ports.get(&to)?.datagrams.clone(), faults.delay))
     }
 
     /// Opens a connection as soon as its link is not cut.
-    async fn connect(self, from: SocketAddr, to: Address) -> io::Result<Connection> {
+    async fn connect(
+        self,
+        from: SocketAddr,
+        to: Address,
+        runtime: Arc<dyn Runtime>,
+    ) -> io::Result<Connection> {
         let to = to.socket_addr().ok_or(io::ErrorKind::ConnectionRefused)?;
-        let link = self.link(from, to);
-        link.clone().open().await;
+        let mut link = Link::new(&self.0.lock().faults, [from, to], &runtime);
+        // A handshake takes one round trip.
+        for _ in 0..2 {
+            poll_fn(|cx| link.poll_open(cx)).await;
+            if let Some(trip) = link.trip() {
+                trip.await;
+            }
+        }
 
-        let port = self.0.lock().ports.get(&to).cloned().ok_or(io::ErrorKind::ConnectionRefused)?;
+        let network = self.0.lock();
+        let port = network.ports.get(&to).ok_or(io::ErrorKind::ConnectionRefused)?;
         let (near, far) = duplex(WINDOW);
         // A full queue refuses connections too.
         let accepted = (LinkStream::new(far, &link), from.into());
         port.connections.try_send(accepted).map_err(|_| io::ErrorKind::ConnectionRefused)?;
-
         Ok(Connection::new(LinkStream::new(near, &link)))
     }
 }
 
 impl Transport for Memory {
-    fn bind(&self, addr: SocketAddr, _runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindError> {
+    fn runtime_at(&self, local: SocketAddr, host: Arc<dyn Runtime>, _: Sealed) -> Arc<dyn Runtime> {
+        let Network { ports, rng, is_seeded, origin, .. } = &mut *self.0.lock();
+        let Some(port) = ports.get_mut(&local) else { return host };
+
+        let origin = *origin.get_or_insert_with(|| host.now());
+        let seeded = is_seeded.then(|| Seeded { rng: Mutex::new(Rng::from_seed(rng.seed())), origin });
+        Arc::new(Process { host, kill: port.kill.insert(Signal::default()).subscribe(), seeded })
+    }
+
+    fn bind(&self, addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindError> {
         let error = |kind: io::ErrorKind| BindError::Tcp { addr, source: kind.into() };
         if addr.ip().is_unspecified() {
             return Err(error(io::ErrorKind::AddrNotAvailable));
@@ -157,18 +239,25 @@ impl Transport for Memory {
         let local = local.ok_or_else(|| error(io::ErrorKind::AddrInUse))?;
         let (datagrams, received) = mpsc::channel(DATAGRAMS_MAX);
         let (connections, accepted) = mpsc::channel(BACKLOG);
-        ports.insert(local, Port { datagrams, connections });
+        ports.insert(local, Port { kill: None, datagrams, connections });
         Ok(Sockets {
             local,
-            datagrams: Box::new(Socket { network: self.clone(), local, received, next: None }),
+            datagrams: Box::new(Socket {
+                network: self.clone(),
+                runtime: runtime.clone(),
+                local,
+                received,
+                next: None,
+            }),
             listener: Box::new(Backlog(accepted)),
-            dialer: Arc::new(MemoryDialer { network: self.clone(), local }),
+            dialer: Arc::new(MemoryDialer { network: self.clone(), runtime: runtime.clone(), local }),
         })
     }
 }
 
 struct Socket {
     network: Memory,
+    runtime: Arc<dyn Runtime>,
     local: SocketAddr,
     received: mpsc::Receiver<Datagram>,
     next: Option<Datagram>,
@@ -191,9 +280,19 @@ impl Datagrams for Socket {
     }
 
     fn try_send(&mut self, to: &Address, _node: Option<&Name>, bytes: &[u8]) -> io::Result<()> {
-        // As in a real network, a datagram is lost if the address is not bound or its queue is full.
-        if let Some(port) = to.socket_addr().and_then(|to| self.network.reachable_port(self.local, to)) {
-            let _ = port.datagrams.try_send((bytes.to_vec(), self.local.into()));
+        let route = to.socket_addr().and_then(|to| self.network.route(self.local, to));
+        let Some((queue, delay)) = route else { return Ok(()) };
+
+        // A full queue drops the datagram.
+        let datagram = (bytes.to_vec(), self.local.into());
+        if delay.is_zero() {
+            let _ = queue.try_send(datagram);
+        } else {
+            let trip = self.runtime.sleep_until(self.runtime.now() + delay);
+            self.runtime.spawn(Box::pin(async move {
+                trip.await;
+                let _ = queue.try_send(datagram);
+            }));
         }
         Ok(())
     }
@@ -220,12 +319,13 @@ impl Listener for mpsc::Receiver<(DuplexStream, Address)> {
 
 struct MemoryDialer {
     network: Memory,
+    runtime: Arc<dyn Runtime>,
     local: SocketAddr,
 }
 
 impl Dialer for MemoryDialer {
     fn dial(&self, to: Address, _node: Option<Name>) -> Connecting {
-        Box::pin(self.network.clone().connect(self.local, to))
+        Box::pin(self.network.clone().connect(self.local, to, self.runtime.clone()))
     }
 }
 

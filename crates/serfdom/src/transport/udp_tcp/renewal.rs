@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use serfdom_proto::swim::{Address, Name};
 use socket2::{Domain, SockRef, Socket, Type};
 
-use super::{RECEIVE_BUFFER, negotiate_size};
+use super::sockets::{RECEIVE_BUFFER, negotiate_size};
 use crate::net::{Datagrams, for_socket, would_block};
 use crate::runtime::Runtime;
 

@@ -1,8 +1,10 @@
 //! Runs the examples as programs. The tests poll for the expected output instead of sleeping. The time limit
 //! is long enough that only a failure reaches it.
 
+#[cfg(feature = "services")]
 mod sharded_cache;
 mod small;
+#[cfg(feature = "services")]
 mod toyconsul;
 
 use std::io::{BufRead, BufReader};
@@ -26,7 +28,7 @@ fn example(name: &str) -> Command {
     let sources = [folder.join(name).join("main.rs"), folder.join(format!("{name}.rs"))];
     let written = sources.iter().find_map(|source| source.metadata().ok()?.modified().ok());
     let exists = built.is_ok_and(|built| written.is_none_or(|written| written < built));
-    assert!(exists, "{} is missing or old: cargo build -p serfdom --examples", path.display());
+    assert!(exists, "{} is missing or old: cargo build -p serfdom --all-features --examples", path.display());
     Command::new(path)
 }
 
@@ -72,6 +74,7 @@ impl Running {
     }
 
     /// Clears the output so far.
+    #[cfg(feature = "services")]
     fn forget(&self) {
         self.lines.lock().unwrap().clear();
     }
@@ -82,6 +85,7 @@ impl Running {
     }
 
     #[track_caller]
+    #[cfg(feature = "services")]
     fn ends(&mut self) -> ExitStatus {
         until(|| "its end".to_owned(), || self.child.try_wait().expect("it can be waited for"))
     }

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom::transport::Memory;
-use serfdom::{Config, Serf};
+use serfdom::{Config, Serf, Status};
 use tokio::time::sleep;
 
 use self::cache::Cache;
 use crate::examples::small::address;
-use crate::examples::{Running, example};
+use crate::examples::{Running, example, until};
 
 /// Starts the node `n<host>`, which joins `n1`.
 async fn start(network: &Memory, host: u8) -> (Serf, Cache) {
@@ -23,47 +23,109 @@ async fn start(network: &Memory, host: u8) -> (Serf, Cache) {
     if host != 1 {
         serf.join(["10.0.0.1:7946"]).await.unwrap();
     }
-    (serf.clone(), Cache::start(serf, 64).await.unwrap())
+    (serf.clone(), Cache::start(serf).await.unwrap())
+}
+
+/// Three nodes whose keys have the value `old`. The clock is paused, so a sleep takes no real time.
+struct Cluster {
+    network: Memory,
+    nodes: [Serf; 3],
+    caches: [Cache; 3],
+    /// The keys of `n3`.
+    moved: Vec<String>,
+    /// The keys of `n1` and `n2`.
+    kept: Vec<String>,
+}
+
+impl Cluster {
+    async fn start() -> Self {
+        let network = Memory::seeded(1);
+        let (first, one) = start(&network, 1).await;
+        let (second, two) = start(&network, 2).await;
+        let (third, three) = start(&network, 3).await;
+        sleep(Duration::from_secs(10)).await;
+
+        let (mut moved, mut kept) = (Vec::new(), Vec::new());
+        for key in (0..30).map(|number| format!("key-{number}")) {
+            if one.owner(&key).await.unwrap() == "n3" { moved.push(key) } else { kept.push(key) }
+        }
+        for keys in [&moved, &kept] {
+            write(&one, keys, "old").await;
+            assert_values(&three, keys, "old").await;
+        }
+        Self { network, nodes: [first, second, third], caches: [one, two, three], moved, kept }
+    }
+}
+
+async fn write(cache: &Cache, keys: &[String], value: &str) {
+    for key in keys {
+        assert_eq!(cache.execute(&format!("{key}={value}")).await.unwrap(), value, "{key}");
+    }
+}
+
+async fn assert_values(cache: &Cache, keys: &[String], value: &str) {
+    assert!(!keys.is_empty());
+    for key in keys {
+        assert_eq!(cache.execute(key).await.unwrap(), value, "{key}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_keys_of_an_isolated_node_move_and_they_return_with_it() {
-    let network = Memory::new();
-    let (_, one) = start(&network, 1).await;
-    let (_, two) = start(&network, 2).await;
-    let (third, three) = start(&network, 3).await;
-    // The clock is paused, so a sleep takes no real time.
-    sleep(Duration::from_secs(1)).await;
+async fn only_the_keys_of_a_failed_node_move_and_no_former_owner_keeps_them() {
+    let Cluster { network, nodes, caches: [one, two, three], moved, kept } = Cluster::start().await;
 
-    let keys: Vec<String> = (0..10).map(|number| format!("key-{number}")).collect();
-    for key in &keys {
-        one.put(key, "old").await.unwrap();
-        assert_eq!(three.get(key).await.unwrap().as_deref(), Some("old"));
-    }
-    let (moved, kept): (Vec<_>, Vec<_>) = keys.iter().partition(|key| one.owner(key).unwrap() == "n3");
-    assert!(!moved.is_empty() && !kept.is_empty());
+    network.isolate(nodes[2].local_addr());
+    assert!(one.execute(&moved[0]).await.is_err());
+    sleep(Duration::from_secs(30)).await;
+    assert_values(&two, &kept, "old").await;
+    assert_values(&two, &moved, "").await;
+    write(&one, &moved, "new").await;
+    assert_values(&two, &moved, "new").await;
 
-    network.isolate(third.local_addr());
-    assert!(one.get(moved[0]).await.is_err());
-    sleep(Duration::from_secs(10)).await;
-
-    for key in &kept {
-        assert_eq!(two.get(key).await.unwrap().as_deref(), Some("old"));
-    }
-    for key in &moved {
-        assert_eq!(two.get(key).await.unwrap(), None);
-        one.put(key, "new").await.unwrap();
-        assert_eq!(two.get(key).await.unwrap().as_deref(), Some("new"));
+    network.reconnect(nodes[2].local_addr());
+    sleep(Duration::from_secs(60)).await;
+    for cache in [&one, &two, &three] {
+        assert_eq!(cache.owner(&moved[0]).await.unwrap(), "n3");
+        assert_values(cache, &moved, "").await;
     }
 
-    network.reconnect(third.local_addr());
-    sleep(Duration::from_secs(10)).await;
+    write(&one, &moved, "newest").await;
+    // This withdraws its service, so the keys return to the nodes that had the value `new`.
+    drop(three);
+    sleep(Duration::from_secs(5)).await;
+    assert_ne!(two.owner(&moved[0]).await.unwrap(), "n3");
+    assert_values(&two, &moved, "").await;
+    assert_values(&two, &kept, "old").await;
+}
 
-    for key in &keys {
-        let owner = one.owner(key).unwrap();
-        assert_eq!(owner == "n3", moved.contains(&key));
-        assert_eq!([two.owner(key).unwrap(), three.owner(key).unwrap()], [owner.clone(), owner]);
+#[tokio::test(start_paused = true)]
+async fn node_that_was_declared_failed_drops_its_entries_by_itself() {
+    let Cluster { network, nodes, caches, moved, .. } = Cluster::start().await;
+
+    network.isolate(nodes[2].local_addr());
+    sleep(Duration::from_secs(30)).await;
+    network.reconnect(nodes[2].local_addr());
+    sleep(Duration::from_secs(60)).await;
+
+    assert_values(&caches[2], &moved, "").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn briefly_unreachable_node_drops_the_entries_that_others_have_replaced() {
+    let Cluster { network, nodes, caches, moved, .. } = Cluster::start().await;
+
+    network.isolate(nodes[2].local_addr());
+    for cache in &caches[..2] {
+        while cache.owner(&moved[0]).await.unwrap() == "n3" {
+            assert_eq!(nodes[0].members()[2].status, Status::Alive);
+            sleep(Duration::from_millis(10)).await;
+        }
     }
+    write(&caches[0], &moved, "new").await;
+
+    network.reconnect(nodes[2].local_addr());
+    sleep(Duration::from_secs(60)).await;
+    assert_values(&caches[0], &moved, "").await;
 }
 
 #[test]
@@ -77,11 +139,13 @@ fn program_stores_and_returns_a_value() {
     let one = start(&["one"]);
     let two = start(&["two", &address(&one)]);
 
-    // The second node has caught up, so its ring is complete.
-    enter(&two, "get color");
-    two.prints("color is missing at ");
-    enter(&two, "put color dark blue");
-    two.prints("color is stored at ");
-    enter(&two, "get color");
-    two.prints("color is \"dark blue\" at ");
+    // The key may still move while the nodes learn of each other.
+    until(
+        || format!("the value in {:?}", one.lines.lock().unwrap()),
+        || {
+            enter(&two, "color=dark blue");
+            enter(&one, "color");
+            one.lines.lock().unwrap().iter().any(|line| line == "\"dark blue\"").then_some(())
+        },
+    );
 }

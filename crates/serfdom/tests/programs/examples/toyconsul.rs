@@ -1,7 +1,5 @@
 //! Runs the service registry as several processes, with late joins, crashes and restarts.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -57,15 +55,16 @@ impl Node {
         assert!(output.status.code() == Some(1) && text.contains(reason), "{words:?}: {text}");
     }
 
-    /// Waits until the node lists exactly these services and nodes.
+    /// Waits until the node lists exactly these instances of `db` and `web`.
     #[track_caller]
     fn lists(&self, want: &[&str]) {
-        let list = || {
-            let output = self.ask(&["list"]);
+        let instances = |service: &str| {
+            let output = self.ask(&["list", service]);
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
             let text = String::from_utf8(output.stdout).expect("text");
             text.lines().filter_map(|line| Some(line.rsplit_once(' ')?.0.to_owned())).collect::<Vec<_>>()
         };
+        let list = || ["db", "web"].map(instances).concat();
         until(|| format!("{want:?} at {}, but {:?}", self.name, list()), || (list() == want).then_some(()));
     }
 
@@ -125,9 +124,9 @@ fn registry_is_correct_after_late_join_crash_and_restart() {
     // This node joins after the services were registered.
     let late = Node::start("late", &[&c]);
     late.lists(&["db b", "web a", "web b"]);
-    let watcher = Running::start(late.command(&["watch"]));
+    let watcher = Running::start(late.command(&["watch", "web"]));
     watcher.prints(&format!("+ web a {}:8080", a.host()));
-    watcher.prints("+ db b ");
+    watcher.prints("+ web b ");
 
     watcher.forget();
     a.process.kill();
@@ -136,9 +135,11 @@ fn registry_is_correct_after_late_join_crash_and_restart() {
         node.lists(&["db b", "web b"]);
     }
 
-    // The restarted node finds its peers and its services without arguments.
+    // The restarted node finds its peers without arguments. Its services have ended with its process.
     watcher.forget();
     a.restart();
+    a.lists(&["db b", "web b"]);
+    a.does(&["register", "web", "8080"]);
     watcher.prints("+ web a ");
     for node in [&a, &b, &c, &late] {
         node.lists(&["db b", "web a", "web b"]);
@@ -146,14 +147,15 @@ fn registry_is_correct_after_late_join_crash_and_restart() {
 
     watcher.forget();
     b.does(&["deregister", "db"]);
+    b.does(&["deregister", "web"]);
     b.does(&["register", "web", "9090"]);
-    watcher.prints("- db b ");
+    watcher.prints(&format!("- web b {}:8081", b.host()));
     watcher.prints(&format!("+ web b {}:9090", b.host()));
     a.lists(&["web a", "web b"]);
 }
 
 #[test]
-fn services_disappear_on_leave_and_return_after_rejoin() {
+fn services_disappear_on_leave_and_can_be_registered_again() {
     let a = Node::start("a", &[]);
     let mut b = Node::start("b", &[&a]);
     b.does(&["register", "web", "80"]);
@@ -163,6 +165,7 @@ fn services_disappear_on_leave_and_return_after_rejoin() {
     a.lists(&[]);
     // A node that has left does not rejoin automatically.
     b.restart();
+    b.does(&["register", "web", "80"]);
     b.lists(&["web b"]);
     b.does(&["join", &a.gossip]);
     a.lists(&["web b"]);
@@ -173,29 +176,15 @@ fn invalid_requests_are_rejected_without_effect() {
     let a = Node::start("a", &[]);
     a.does(&["register", "web", "80"]);
     a.refuses(&["register", "web", "eighty"], "no port: \"eighty\"");
-    a.refuses(&["register", "web", "0"], "no port: \"0\"");
-    a.refuses(&["register", "a/b", "80"], "a service has 1 to 64 letters");
+    a.refuses(&["register", "web", "0"], "'port' is 0");
+    a.refuses(&["register", "web", "81"], "already announces a service with the ID 'web'");
+    a.refuses(&["register", "a/b", "80"], "not valid in DNS");
     a.refuses(&["register", "web"], "no such request: \"register web\"");
     a.refuses(&["deregister", "db"], "not registered here: \"db\"");
     a.refuses(&["join", "127.0.0.1:1"], "failed to join 127.0.0.1:1");
     a.refuses(&["register", &"x".repeat(2000), "80"], "the request is too long");
     a.refuses(&["bake"], "no such command: bake");
-
-    // One connection is quicker than a process for each request.
-    let mut control = TcpStream::connect(&a.control).expect("the node listens");
-    let mut replies = BufReader::new(control.try_clone().expect("a second handle")).lines();
-    let mut services = 1;
-    let refusal = loop {
-        control.write_all(format!("register {services:064} 65535\n").as_bytes()).expect("it is sent");
-        let reply = replies.next().expect("a reply").expect("text");
-        if reply != "ok" {
-            break reply;
-        }
-        services += 1;
-    };
-    assert!(refusal.contains("the limits are 4096 keys and 65536 bytes"), "{refusal}");
-    assert!(services > 890, "{services}");
-    assert_eq!(String::from_utf8_lossy(&a.ask(&["list"]).stdout).lines().count(), services);
+    assert_eq!(String::from_utf8_lossy(&a.ask(&["list", "web"]).stdout), format!("web a {}:80\n", a.host()));
 
     let nobody = example("toyconsul").args(["list", "-control", "127.0.0.1:1"]).output().expect("it is run");
     assert!(String::from_utf8_lossy(&nobody.stderr).contains("no node at 127.0.0.1:1"));

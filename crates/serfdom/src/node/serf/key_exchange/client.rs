@@ -128,7 +128,7 @@ impl Client {
             if self.local.proof_of(&key).is_some() {
                 break;
             }
-            let server = servers.swap_remove(getrandom::u32()? as usize % servers.len());
+            let server = servers.swap_remove(self.local.endpoint.random() as usize % servers.len());
             if let Ok(offer) = self.ask(&Peer { addr: server.addr, name: Some(server.name) }, false).await {
                 let _ = offer.take(&self.local, Accepts::Own).await;
             }

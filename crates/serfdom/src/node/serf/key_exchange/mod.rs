@@ -67,6 +67,7 @@ impl KeyExchange {
         let ignore_old = !config.serf.replay_events;
         binding.endpoint.runtime().spawn(Box::pin(async move {
             tokio::select! {
+                biased;
                 () = requests.closed() => {}
                 _ = client.run(queue, ignore_old) => {}
             }

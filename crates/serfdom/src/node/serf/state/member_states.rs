@@ -1,7 +1,11 @@
 //! Member states: a small map for each member, which only that member writes.
 
+use std::future::poll_fn;
 use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 
+use futures_core::Stream;
 use serfdom_proto::serf::state::{MemberState, StateError, Write};
 use serfdom_proto::serf::{Command, Member, Node};
 use serfdom_proto::swim::{Address, Name};
@@ -60,6 +64,9 @@ impl<'a, I: Identity, A: NodeAddress> MemberStates<'a, I, A> {
     ///
     /// # Errors
     /// A [`StateError`]: the state would exceed a limit, or the disk has refused the write. Or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn set(self, key: impl Into<String>, value: impl Into<Vec<u8>>) -> Result<(), Error> {
         self.update([(key.into(), Some(value.into()))]).await
     }
@@ -68,6 +75,9 @@ impl<'a, I: Identity, A: NodeAddress> MemberStates<'a, I, A> {
     ///
     /// # Errors
     /// See [`MemberStates::set`].
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn remove(self, key: impl Into<String>) -> Result<(), Error> {
         self.update([(key.into(), None)]).await
     }
@@ -76,6 +86,9 @@ impl<'a, I: Identity, A: NodeAddress> MemberStates<'a, I, A> {
     ///
     /// # Errors
     /// See [`MemberStates::set`].
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn update(
         self,
         changes: impl IntoIterator<Item = (String, Option<Vec<u8>>)>,
@@ -90,6 +103,9 @@ impl<'a, I: Identity, A: NodeAddress> MemberStates<'a, I, A> {
     ///
     /// # Errors
     /// See [`MemberStates::set`]. No part has changed then.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn update_parts(
         self,
         changes: impl IntoIterator<Item = (u8, String, Option<Vec<u8>>)>,
@@ -129,6 +145,18 @@ impl<'a, I: Identity, A: NodeAddress> MemberStates<'a, I, A> {
     pub fn list(self) -> Result<Vec<WithState<I, A>>, StateError> {
         let states = self.driver.read(Node::member_states)?;
         Ok(states.into_iter().filter_map(|(member, state)| Some((convert_member(&member)?, state))).collect())
+    }
+
+    /// Waits until this node has the states of its cluster. Unlike [`Serf::caught_up`](crate::Serf::caught_up), it does not
+    /// wait for the shared values, which can take much longer while seeds are down.
+    ///
+    /// # Errors
+    /// The node has shut down, or it [exchanges no state](StateError::Unmarked).
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
+    pub async fn caught_up(self) -> Result<(), Error> {
+        SerfHandler::watch(self.driver, Subject::MemberStates).caught_up().await
     }
 
     /// Follows the states of all members, including that of this node.
@@ -177,9 +205,22 @@ impl<I: Identity> MemberStateWatch<I> {
     /// # Errors
     /// The node has shut down, or it [exchanges no state](StateError::Unmarked).
     pub async fn changed(&mut self) -> Result<Vec<MemberStateChange<I>>, Error> {
-        let states = self.watch.next(read_states).await?;
+        poll_fn(|cx| self.poll(cx)).await
+    }
+
+    fn poll(&mut self, cx: &Context<'_>) -> Poll<Result<Vec<MemberStateChange<I>>, Error>> {
+        let states = ready!(self.watch.poll(cx, read_states))?;
         let convert = |(name, state)| Some(MemberStateChange { name: convert_name(&name).ok()?, state });
-        Ok(states.into_iter().filter_map(convert).collect())
+        Poll::Ready(Ok(states.into_iter().filter_map(convert).collect()))
+    }
+}
+
+/// Has the results of [`Self::changed`], and ends at its first error.
+impl<I: Identity> Stream for MemberStateWatch<I> {
+    type Item = Vec<MemberStateChange<I>>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll(cx).map(Result::ok)
     }
 }
 

@@ -1,9 +1,13 @@
 //! Shared values: keys that every member can read and write.
 
+use std::future::poll_fn;
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures_core::Stream;
 use serfdom_proto::serf::state::{Decision, Entry, StateError, Status, Write};
 use serfdom_proto::serf::{Command, Node};
 use serfdom_proto::swim::Name;
@@ -153,6 +157,9 @@ impl<'a> SharedValues<'a> {
     /// # Errors
     /// A [`StateError`]: the write exceeds a limit, the disk has refused it, or it has too few copies. Or the node has
     /// shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn put(self, key: impl Into<String>, value: impl Into<Vec<u8>>) -> Result<(), Error> {
         self.write(Write::put(key, value)).await
     }
@@ -161,6 +168,9 @@ impl<'a> SharedValues<'a> {
     ///
     /// # Errors
     /// See [`SharedValues::put`].
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn delete(self, key: impl Into<String>) -> Result<(), Error> {
         self.write(Write::delete(key)).await
     }
@@ -170,6 +180,9 @@ impl<'a> SharedValues<'a> {
     ///
     /// # Errors
     /// This node has not [caught up](crate::Serf::caught_up), the disk has refused the write, or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn delete_prefix(self, prefix: impl Into<String>) -> Result<(), Error> {
         self.write(Write::delete_prefix(prefix)).await
     }
@@ -179,6 +192,9 @@ impl<'a> SharedValues<'a> {
     ///
     /// # Errors
     /// Too few members are alive, or have confirmed in time. Or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only ends the wait.
     pub async fn flush(self) -> Result<(), Error> {
         self.write(Write::flush()).await
     }
@@ -270,6 +286,9 @@ impl<'a> SharedValues<'a> {
     ///
     /// # Errors
     /// The node has shut down, or exchanges no state.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn accept(self) -> Result<(), Error> {
         self.decide(Decision::Accept).await
     }
@@ -279,6 +298,9 @@ impl<'a> SharedValues<'a> {
     ///
     /// # Errors
     /// No live member is foreign, or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn merge(self) -> Result<(), Error> {
         self.decide(Decision::Merge).await
     }
@@ -288,6 +310,9 @@ impl<'a> SharedValues<'a> {
     ///
     /// # Errors
     /// This node is not [apart](Status::is_apart), or has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn discard(self) -> Result<(), Error> {
         self.decide(Decision::Discard).await
     }
@@ -297,6 +322,9 @@ impl<'a> SharedValues<'a> {
     ///
     /// # Errors
     /// [`StateError::NotForgotten`] with the obstacle, or the node has shut down.
+    ///
+    /// # Cancel safety
+    /// Once polled, the call takes effect even if you drop the future.
     pub async fn forget_deletions(self) -> Result<(), Error> {
         self.decide(Decision::Forget).await
     }
@@ -356,12 +384,25 @@ impl ValueWatch {
     /// # Errors
     /// The node has shut down, or it [exchanges no state](StateError::Unmarked).
     pub async fn changed(&mut self) -> Result<Vec<ValueChange>, Error> {
-        let entries = self.watch.next(|node, unread| read_entries(node, &self.prefix, unread)).await?;
+        poll_fn(|cx| self.poll(cx)).await
+    }
+
+    fn poll(&mut self, cx: &Context<'_>) -> Poll<Result<Vec<ValueChange>, Error>> {
+        let entries = ready!(self.watch.poll(cx, |node, unread| read_entries(node, &self.prefix, unread)))?;
         let convert = |(key, entry): (Name, Option<Entry>)| ValueChange {
             key: key_text(&key),
             value: entry.and_then(SharedValue::of),
         };
-        Ok(entries.into_iter().map(convert).collect())
+        Poll::Ready(Ok(entries.into_iter().map(convert).collect()))
+    }
+}
+
+/// Has the results of [`Self::changed`], and ends at its first error.
+impl Stream for ValueWatch {
+    type Item = Vec<ValueChange>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll(cx).map(Result::ok)
     }
 }
 

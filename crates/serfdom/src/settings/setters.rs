@@ -1,6 +1,7 @@
-//! The settings for the joins that a node makes by itself.
+//! The settings for what an embedded node does by itself: joins, local picks and remote maintenance.
 
 use serde_json::Value;
+use serfdom_proto::serf::is_site_name;
 
 use super::error::ValueError;
 use crate::address::{COMMAND_PREFIX, split_list};
@@ -36,6 +37,23 @@ pub(super) fn retry_max_attempts(config: &mut Config, value: &Value) -> Result<(
 
 pub(super) fn replay(config: &mut Config, value: &Value) -> Result<(), ValueError> {
     config.replay_events = value.as_bool().ok_or_else(|| ValueError::unexpected("true or false", value))?;
+    Ok(())
+}
+
+pub(super) fn site_failover(config: &mut Config, value: &Value) -> Result<(), ValueError> {
+    let sites = addresses(value).ok().filter(|sites| sites.iter().all(|site| is_site_name(site)));
+    config.site_failover = sites.ok_or_else(|| ValueError::unexpected("a list of sites", value))?;
+    Ok(())
+}
+
+pub(super) fn local_minimum(config: &mut Config, value: &Value) -> Result<(), ValueError> {
+    config.local_minimum = value.as_f64().ok_or_else(|| ValueError::unexpected("a number", value))? as usize;
+    Ok(())
+}
+
+pub(super) fn disable_remote_maintenance(config: &mut Config, value: &Value) -> Result<(), ValueError> {
+    config.disable_remote_maintenance =
+        value.as_bool().ok_or_else(|| ValueError::unexpected("true or false", value))?;
     Ok(())
 }
 

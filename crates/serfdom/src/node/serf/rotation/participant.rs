@@ -1,72 +1,71 @@
-//! The part of each agent in a rotation that excludes members, and the calls through which it takes part.
+//! The part of each member in a rotation that excludes members, and the calls through which it takes part.
 //!
 //! From [`BEGIN`] until [`Action::End`], the node rejects all key queries, also after a restart. No response of a call
 //! has a key. The excluded member can make these calls too, so each action checks the keyring, whatever the order of
 //! the calls: the lock ends only when the key of the session is the only one.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use serfdom::{Key, Serf, Status};
-use serfdom_config::Config;
-use serfdom_support::confirmation::unlisted_absent;
-use serfdom_support::files::FileError;
-use serfdom_support::text::{list, logged_name};
+use serfdom_proto::serf::Status;
+use serfdom_proto::text::{list, logged_name};
+use serfdom_proto::wire::encrypt::Key;
 use tokio::sync::Mutex;
 
-use super::enforces_encryption;
 use super::envelope::{Envelope, KeyPair, PublicKey};
-use super::exclusion_file::{Exclusion, ExclusionFile, ReadError};
-use super::faults::NAMED_MAX;
+use super::exclusion_file::{Exclusion, ExclusionFile, FileError, ReadError};
 use super::preparation::Preparation;
-use crate::history::History;
+use crate::config::Config;
+use crate::node::serf::Serf;
 
 /// Takes the excluded names, and returns a [`Readiness`].
-pub(crate) const CHECK: &str = "keys-check";
+pub const CHECK: &str = "keys-check";
 /// Takes the excluded names, and returns the [`PublicKey`] of a new session. That ends any earlier session.
-pub(crate) const BEGIN: &str = "keys-begin";
+pub const BEGIN: &str = "keys-begin";
 /// Takes an [`Order`], and returns nothing.
-pub(crate) const APPLY: &str = "keys-apply";
+pub const APPLY: &str = "keys-apply";
 
-/// What an agent reports before a rotation.
+/// Most absent members that a [`Readiness`] names.
+const NAMED_MAX: usize = 100;
+
+/// What a member reports before a rotation.
 #[derive(Debug, Deserialize, Serialize)]
-pub(crate) struct Readiness {
-    pub(super) has_keyring_file: bool,
+pub struct Readiness {
+    pub has_keyring_file: bool,
     /// Why the agent cannot write to the directory of that file.
-    pub(super) write_error: Option<String>,
+    pub write_error: Option<String>,
     /// Whether the node neither accepts nor sends plain text.
-    pub(super) requires_encryption: bool,
+    pub requires_encryption: bool,
     /// Whether the agent runs a rotation for a client.
-    pub(super) is_rotating: bool,
-    pub(super) exclusion: Option<Exclusion>,
+    pub is_rotating: bool,
+    pub exclusion: Option<Exclusion>,
     /// The excluded names that the agent lists.
-    pub(super) listed: BTreeSet<String>,
+    pub listed: BTreeSet<String>,
     /// The number of live members that are not excluded.
-    pub(super) alive: usize,
+    pub alive: usize,
     /// The first absent members that are not excluded.
-    pub(super) failed: Vec<String>,
+    pub failed: Vec<String>,
     /// Whether the node takes part in the key exchange. Agents up to 0.2.0 do not.
     #[serde(default)]
-    pub(super) can_fetch: bool,
+    pub can_fetch: bool,
 }
 
 impl Readiness {
-    pub(super) fn incomplete(&self) -> Option<&Exclusion> {
+    pub fn incomplete(&self) -> Option<&Exclusion> {
         self.exclusion.as_ref().filter(|exclusion| !exclusion.is_complete)
     }
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-pub(crate) struct Order {
+pub struct Order {
     /// The result of [`BEGIN`]. `None` for [`Action::Prepare`].
-    pub(super) session: Option<PublicKey>,
-    pub(super) action: Action,
+    pub session: Option<PublicKey>,
+    pub action: Action,
 }
 
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Action {
+pub enum Action {
     /// Store what precedes a new key. A rotation through gossip sends it too.
     Prepare(Preparation),
     /// Add this key, which becomes the key of the session.
@@ -83,7 +82,7 @@ pub(super) enum Action {
 
 /// Why an agent rejects a call.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Rejection {
+pub enum Rejection {
     #[error("it has no keyring_file")]
     NoKeyringFile,
     #[error("it has restarted, or another rotation has begun")]
@@ -99,7 +98,7 @@ pub(crate) enum Rejection {
     #[error(transparent)]
     Keyring(#[from] std::io::Error),
     #[error(transparent)]
-    Node(#[from] serfdom::Error),
+    Node(#[from] crate::node::error::Error),
 }
 
 pub struct Participant {
@@ -125,8 +124,7 @@ struct Session {
 
 impl Participant {
     pub fn restore(config: &Config) -> Result<Self, ReadError> {
-        let keyring = &config.settings.keyring_file;
-        let file = if keyring.is_empty() { None } else { Some(ExclusionFile::beside(Path::new(keyring))?) };
+        let file = config.keyring_file.as_deref().map(ExclusionFile::beside).transpose()?;
         let state = State { file, session: None };
 
         if let Some(exclusion) = state.incomplete() {
@@ -137,7 +135,10 @@ impl Participant {
             log::warn!(target: "agent", "the keys are locked: complete `serf {command}`");
         }
 
-        Ok(Self { requires_encryption: enforces_encryption(config), state: Mutex::new(state) })
+        Ok(Self {
+            requires_encryption: config.gossip.verify_incoming && config.gossip.verify_outgoing,
+            state: Mutex::new(state),
+        })
     }
 
     /// Whether the node must start with locked keys.
@@ -145,20 +146,15 @@ impl Participant {
         self.state.get_mut().incomplete().is_some()
     }
 
-    pub(super) async fn incomplete_exclusion(&self) -> BTreeSet<String> {
+    pub async fn incomplete_exclusion(&self) -> BTreeSet<String> {
         self.state.lock().await.incomplete().map(|exclusion| exclusion.excluded.clone()).unwrap_or_default()
     }
 
-    pub(super) fn has_session(&self) -> bool {
+    pub fn has_session(&self) -> bool {
         self.state.try_lock().map_or(true, |state| state.session.is_some())
     }
 
-    pub(super) async fn check(
-        &self,
-        serf: &Serf,
-        excluded: &BTreeSet<String>,
-        is_rotating: bool,
-    ) -> Readiness {
+    pub async fn check(&self, serf: &Serf, excluded: &BTreeSet<String>, is_rotating: bool) -> Readiness {
         let state = self.state.lock().await;
         let write_error = state.file.as_ref().and_then(|file| file.check_access().err());
         let mut readiness = Readiness {
@@ -174,7 +170,8 @@ impl Participant {
         };
 
         let members = serf.members();
-        let absent = unlisted_absent(serf);
+        let mut absent = serf.absent_members();
+        absent.retain(|name| serf.member(name).is_none());
         let listed = members.iter().map(|member| (&member.name, member.status));
         for (name, status) in listed.chain(absent.iter().map(|name| (name, Status::Failed))) {
             if let Some(name) = str::from_utf8(name.as_bytes()).ok().and_then(|it| excluded.get(it)) {
@@ -188,15 +185,11 @@ impl Participant {
         readiness
     }
 
-    pub(super) async fn begin(
-        &self,
-        serf: &Serf,
-        excluded: BTreeSet<String>,
-    ) -> Result<PublicKey, Rejection> {
+    pub async fn begin(&self, serf: &Serf, excluded: BTreeSet<String>) -> Result<PublicKey, Rejection> {
         let mut state = self.state.lock().await;
         let pair = KeyPair::generate().map_err(|_| Rejection::Exchange)?;
 
-        state.store(Exclusion { excluded: excluded.clone(), is_complete: false }).await?;
+        state.store(serf, Exclusion { excluded: excluded.clone(), is_complete: false }).await?;
         serf.keys().set_locked(true).await?;
         log::info!(target: "agent", "keys locked for a rotation that excludes {}", shown(&excluded));
 
@@ -205,7 +198,13 @@ impl Participant {
         Ok(id)
     }
 
-    pub(super) async fn apply(&self, serf: &Serf, history: &History, order: Order) -> Result<(), Rejection> {
+    /// `set_excluded` receives the members that are about to be removed, and an empty set afterwards.
+    pub async fn apply(
+        &self,
+        serf: &Serf,
+        set_excluded: impl Fn(&BTreeSet<String>),
+        order: Order,
+    ) -> Result<(), Rejection> {
         let mut state = self.state.lock().await;
         let session = state.session.as_mut().filter(|session| Some(session.id) == order.session);
         let session = session.ok_or(Rejection::NoSession);
@@ -218,7 +217,7 @@ impl Participant {
                 let session = session?;
                 session.remove_others(serf).await?;
                 // The prune of another agent can arrive before the order for this one.
-                history.set_excluded(&session.excluded);
+                set_excluded(&session.excluded);
                 Ok(())
             }
             Action::Prune => session?.prune(serf).await,
@@ -228,9 +227,9 @@ impl Participant {
                 session.prune(serf).await?;
 
                 let excluded = session.excluded.clone();
-                state.store(Exclusion { excluded: excluded.clone(), is_complete: true }).await?;
+                state.store(serf, Exclusion { excluded: excluded.clone(), is_complete: true }).await?;
                 state.session = None;
-                history.set_excluded(&BTreeSet::new());
+                set_excluded(&BTreeSet::new());
                 serf.keys().set_locked(false).await?;
                 log::info!(target: "agent", "key replaced without {}", shown(&excluded));
                 Ok(())
@@ -248,9 +247,9 @@ impl State {
         self.exclusion().filter(|exclusion| !exclusion.is_complete)
     }
 
-    async fn store(&mut self, exclusion: Exclusion) -> Result<(), Rejection> {
+    async fn store(&mut self, serf: &Serf, exclusion: Exclusion) -> Result<(), Rejection> {
         let file = self.file.as_mut().ok_or(Rejection::NoKeyringFile)?;
-        Ok(file.store(exclusion).await?)
+        Ok(file.store(serf.clock().runtime(), exclusion).await?)
     }
 }
 

@@ -10,7 +10,7 @@ use ring::error::Unspecified;
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::SystemRandom;
 use serde::{Deserialize, Serialize};
-use serfdom::Key;
+use serfdom_proto::wire::encrypt::Key;
 use zeroize::Zeroizing;
 
 /// Separates the derived secret from those of other protocols.
@@ -20,16 +20,16 @@ const NONCE: [u8; NONCE_LEN] = [0; NONCE_LEN];
 
 /// A public key of X25519.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
-pub(crate) struct PublicKey([u8; 32]);
+pub struct PublicKey([u8; 32]);
 
 /// A pair of keys for one envelope.
-pub(super) struct KeyPair {
+pub struct KeyPair {
     private: EphemeralPrivateKey,
-    pub(super) public: PublicKey,
+    pub public: PublicKey,
 }
 
 impl KeyPair {
-    pub(super) fn generate() -> Result<Self, Unspecified> {
+    pub fn generate() -> Result<Self, Unspecified> {
         let private = EphemeralPrivateKey::generate(&X25519, &SystemRandom::new())?;
         let public = PublicKey(private.compute_public_key()?.as_ref().try_into()?);
         Ok(Self { private, public })
@@ -51,13 +51,13 @@ impl KeyPair {
 
 /// A gossip key that only the owner of one [`KeyPair`] can read.
 #[derive(Debug, Clone, Deserialize, Serialize)]
-pub(super) struct Envelope {
+pub struct Envelope {
     sender: PublicKey,
     sealed: Vec<u8>,
 }
 
 impl Envelope {
-    pub(super) fn seal(key: &Key, recipient: PublicKey) -> Result<Self, Unspecified> {
+    pub fn seal(key: &Key, recipient: PublicKey) -> Result<Self, Unspecified> {
         let pair = KeyPair::generate()?;
         let sender = pair.public;
         let cipher = pair.agree(recipient)?;
@@ -69,7 +69,7 @@ impl Envelope {
         Ok(Self { sender, sealed })
     }
 
-    pub(super) fn open(self, recipient: KeyPair) -> Result<Key, Unspecified> {
+    pub fn open(self, recipient: KeyPair) -> Result<Key, Unspecified> {
         let cipher = recipient.agree(self.sender)?;
 
         let mut bytes = Zeroizing::new(self.sealed);

@@ -7,15 +7,17 @@ use std::io;
 
 use base64ct::{Base64, Encoding};
 use serde::{Deserialize, Serialize};
-use serfdom::proto::serf::trust::Record;
-use serfdom::{Key, Serf};
+use serfdom_proto::serf::trust::Record;
+use serfdom_proto::wire::encrypt::Key;
+
+use crate::node::serf::Serf;
 
 /// Most records in one call, whose body is limited to 1 MiB.
 const RECORDS_PER_CALL: usize = 512;
 
 /// The content of one call, in base64.
 #[derive(Debug, Clone, Deserialize, Serialize)]
-pub(super) struct Preparation {
+pub struct Preparation {
     records: Vec<String>,
     /// Only in the last call.
     proof: Option<String>,
@@ -23,7 +25,7 @@ pub(super) struct Preparation {
 
 impl Preparation {
     /// The calls that precede this key, in their order.
-    pub(super) async fn for_key(serf: &Serf, key: &Key, excluded: &[u64]) -> io::Result<Vec<Self>> {
+    pub async fn for_key(serf: &Serf, key: &Key, excluded: &[u64]) -> io::Result<Vec<Self>> {
         let (proof, records) = serf.keys().sign_rotation(key, excluded).await?;
 
         let mut calls = Vec::new();
@@ -35,7 +37,7 @@ impl Preparation {
         Ok(calls)
     }
 
-    pub(super) async fn store(self, serf: &Serf) -> io::Result<()> {
+    pub async fn store(self, serf: &Serf) -> io::Result<()> {
         let decode =
             |text: &str| Base64::decode_vec(text).map_err(|_| io::Error::other("the call is damaged"));
         let proof = self.proof.as_deref().map(decode).transpose()?;

@@ -4,31 +4,35 @@
 //! command whose members are no longer listed. The keyring keeps its format, which HashiCorp's agent reads too.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use serfdom::text::json::describe;
-use serfdom_support::files;
-use serfdom_support::files::FileError;
-use serfdom_support::platform::files::check_directory_access;
-use serfdom_support::text::{logged_name, printable};
-use tokio::task::spawn_blocking;
+use serfdom_proto::text::{logged_name, printable};
+
+use crate::error_text::errno;
+use crate::runtime::{Runtime, unblock};
+use crate::text;
+use crate::text::json::describe;
 
 const SUFFIX: &str = ".exclusion";
 /// The format that this program writes, and the newest that it reads.
 const FORMAT: u32 = 1;
 
+/// Maximum size of the file in bytes.
+const SIZE_MAX: u64 = 16 << 20;
+
 /// A rotation that excludes members.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-pub(super) struct Exclusion {
-    pub(super) excluded: BTreeSet<String>,
-    pub(super) is_complete: bool,
+pub struct Exclusion {
+    pub excluded: BTreeSet<String>,
+    pub is_complete: bool,
 }
 
 impl Exclusion {
     /// The flags of `serf keys -rotate` that repeat it.
-    pub(super) fn flags(&self) -> String {
+    pub fn flags(&self) -> String {
         let flags = self.excluded.iter().map(|name| format!("-exclude={}", logged_name(name.as_bytes())));
         Vec::from_iter(flags).join(" ")
     }
@@ -60,6 +64,20 @@ pub enum Unusable {
     NoExclusion,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("{step} {}: {}", .path.display(), errno(.source))]
+pub struct FileError {
+    step: &'static str,
+    path: PathBuf,
+    source: io::Error,
+}
+
+impl FileError {
+    fn of(step: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self { step, path: path.to_owned(), source }
+    }
+}
+
 pub(super) struct ExclusionFile {
     path: PathBuf,
     content: Option<Exclusion>,
@@ -70,9 +88,9 @@ impl ExclusionFile {
     pub(super) fn beside(keyring: &Path) -> Result<Self, ReadError> {
         let mut path = keyring.to_owned();
         path.as_mut_os_string().push(SUFFIX);
-        serfdom::files::remove_leftovers(&path);
+        crate::store::files::remove_leftovers(&path);
 
-        let content = match files::read_text(&path) {
+        let content = match read(&path).map(|bytes| text::decode(&bytes)) {
             Ok(file) => {
                 if let Some(warning) = file.warning() {
                     log::warn!(target: "agent", "{}: {warning}", path.display());
@@ -94,18 +112,25 @@ impl ExclusionFile {
 
     /// Checks that the agent can replace this file and the keyring. Under systemd, `/etc` is read-only.
     pub(super) fn check_access(&self) -> Result<(), FileError> {
-        let directory = files::directory_of(&self.path);
-        check_directory_access(directory).map_err(FileError::of("write to", directory))
+        let directory = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let directory = directory.unwrap_or_else(|| Path::new("."));
+        check_directory(directory).map_err(FileError::of("write to", directory))
     }
 
-    pub(super) async fn store(&mut self, exclusion: Exclusion) -> Result<(), FileError> {
+    pub(super) async fn store(
+        &mut self,
+        runtime: &dyn Runtime,
+        exclusion: Exclusion,
+    ) -> Result<(), FileError> {
         let stored = Stored { format: FORMAT, exclusion: Some(exclusion) };
         let text = serde_json::to_string_pretty(&stored).expect("all keys are strings") + "\n";
 
         // On a blocking thread, so that a slow disk does not stop the node.
         let path = self.path.clone();
-        let written = spawn_blocking(move || serfdom::files::replace(&path, text.as_bytes())).await;
-        written.unwrap_or_else(|error| Err(error.into())).map_err(FileError::of("write", &self.path))?;
+        let written = unblock(runtime, move || crate::store::files::replace(&path, text.as_bytes())).await;
+        written
+            .unwrap_or_else(|| Err(ErrorKind::Interrupted.into()))
+            .map_err(FileError::of("write", &self.path))?;
 
         self.content = stored.exclusion;
         Ok(())
@@ -119,4 +144,22 @@ fn decode(text: &str) -> Result<Exclusion, Unusable> {
         return Err(Unusable::Format(stored.format));
     }
     stored.exclusion.ok_or(Unusable::NoExclusion)
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, FileError> {
+    let file = File::open(path).map_err(FileError::of("open", path))?;
+    let mut bytes = Vec::new();
+    file.take(SIZE_MAX).read_to_end(&mut bytes).map_err(FileError::of("read", path))?;
+    Ok(bytes)
+}
+
+#[cfg(any(target_os = "linux", target_vendor = "apple"))]
+fn check_directory(path: &Path) -> io::Result<()> {
+    use rustix::fs::{Access, access};
+    Ok(access(path, Access::WRITE_OK | Access::EXEC_OK)?)
+}
+
+#[cfg(not(any(target_os = "linux", target_vendor = "apple")))]
+fn check_directory(path: &Path) -> io::Result<()> {
+    path.metadata().map(drop)
 }

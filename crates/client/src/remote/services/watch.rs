@@ -1,0 +1,66 @@
+//! Follows the instances of a service through an agent.
+
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+
+use serfdom::internal::WatchWriter;
+use serfdom::services::{ServiceInstance, ServiceWatch};
+use tokio::time::sleep;
+
+use crate::remote::call::{CallError, send};
+use crate::{Client, Error, operations};
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// A digest, and the instances unless the agent cannot tell.
+type Answer = (u64, Option<Vec<ServiceInstance>>);
+
+operations! {
+    /// Takes the name of a service and the digest of the last answer, and waits a while for another one. `None` if
+    /// nothing has changed.
+    pub AwaitInstances((String, Option<u64>)) -> Option<Answer> = SERVICES_IN_ROTATION;
+}
+
+/// Follows the instances of a service that are in rotation, as an embedded node would. The agent's site decides which
+/// ones are local. Keep the watch and clone it: a connection has room for 256, and a dropped one counts for up to 20 s.
+///
+/// The watch ends with the connection, for example when the agent restarts. [`ServiceWatch::latest`] then keeps the last
+/// instances, so you can go on with them while you connect again.
+///
+/// ```no_run
+/// # async fn run(client: serfdom_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let api = serfdom_client::remote::services::watch(&client, "api").await?;
+/// if let Some(instance) = api.instances().await?.pick() {
+///     println!("calling http://{instance}/");
+/// }
+/// # Ok(()) }
+/// ```
+///
+/// # Errors
+///
+/// The agent is older than 0.3.0, or the connection has failed.
+pub async fn watch(client: &Client, name: &str) -> Result<ServiceWatch, CallError> {
+    let (client, name) = (client.clone(), name.to_owned());
+    let first = send::<AwaitInstances>(&client, &(name.clone(), None)).await?;
+
+    let writer = WatchWriter::default();
+    let watch = writer.watch();
+    let mut known = first.map(|answer| publish(&writer, answer));
+    tokio::spawn(async move {
+        while writer.is_watched() {
+            match send::<AwaitInstances>(&client, &(name.clone(), known)).await {
+                Ok(None) => {}
+                Ok(Some(answer)) => known = Some(publish(&writer, answer)),
+                // The agent is at a limit or slow, but the connection lives.
+                Err(CallError::Client(Error::Agent(_) | Error::TimedOut(_))) => sleep(RETRY_PAUSE).await,
+                Err(_) => return,
+            }
+        }
+    });
+    Ok(watch)
+}
+
+fn publish(writer: &WatchWriter, (digest, instances): Answer) -> u64 {
+    writer.publish(instances, RandomState::new().hash_one(digest));
+    digest
+}

@@ -1,0 +1,245 @@
+//! The instances that a program may call, and how it chooses one of them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh64::xxh64;
+
+use crate::catalog::Catalog;
+use crate::instance::Instance;
+use crate::service::Service;
+
+/// 2⁶⁴ divided by the golden ratio. Its multiples cover the range evenly, so even a few picks follow the weights.
+const STRIDE: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// An instance of a service that is in rotation. It is displayed as `HOST:PORT`, ready for a URL.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct ServiceInstance {
+    /// The name of its member.
+    pub node: String,
+    /// Its ID, which is unique on that member.
+    pub id: String,
+    /// An IP address, or a host name that one of Consul's clients has registered.
+    pub host: String,
+    /// Its port.
+    pub port: u16,
+    /// Its current share of the traffic, at least 1.
+    pub weight: u16,
+    /// The tags of the service.
+    pub tags: Vec<String>,
+    /// The metadata of the service.
+    pub meta: BTreeMap<String, String>,
+    /// Whether it is in the nearest zone or site that has enough instances. Without sites, all are local.
+    pub is_local: bool,
+    /// Changes when the program restarts, if its member is an embedded node.
+    pub run_id: Option<u64>,
+}
+
+/// The instances of a service that are in rotation at one moment, sorted by member. It dereferences to a slice, and is
+/// cheap to clone.
+#[derive(Clone, derive_more::Debug)]
+#[debug("{:?}", self.0.instances)]
+pub struct Instances(Arc<Table>);
+
+struct Table {
+    instances: Vec<ServiceInstance>,
+    /// For each instance, the seed of its scores.
+    seeds: Vec<u64>,
+    /// Walker's alias table of the local instances.
+    columns: Vec<Column>,
+    position: AtomicU64,
+}
+
+/// One equal share of all picks, which at most two instances divide.
+struct Column {
+    own: usize,
+    other: usize,
+    /// The part of `own`, from 0 to 1.
+    share: f64,
+}
+
+/// What DNS has in the SRV records of a service. `None` while the catalog cannot tell.
+pub fn in_rotation(catalog: &Catalog, name: &str) -> Option<Vec<ServiceInstance>> {
+    if !catalog.serves_services() {
+        return None;
+    }
+
+    let has_endpoint = |service: &Service| service.port().is_some() && service.free_address().is_none();
+    let mut instances = catalog.instances(|_, service| service.has_name(name) && has_endpoint(service));
+    instances.retain(Instance::is_available);
+    if instances.is_empty() && catalog.is_partial() {
+        return None;
+    }
+
+    let locality = catalog.locality();
+    let group = locality.group_in_use(instances.iter().map(|instance| instance.node));
+    let convert = |instance: &Instance<'_>| ServiceInstance {
+        node: instance.node.name.clone(),
+        id: instance.service.id.to_string(),
+        host: instance.address(),
+        port: instance.service.port,
+        weight: instance.weight(),
+        tags: instance.service.tags.iter().map(ToString::to_string).collect(),
+        meta: instance.service.meta.to_map(),
+        is_local: locality.group_of(instance.node) <= group,
+        run_id: instance.node.run_id,
+    };
+    Some(instances.iter().map(convert).collect())
+}
+
+/// Whether [`in_rotation`] can differ between two versions of a catalog. It reads only the members that have changed.
+pub fn may_differ(older: &Catalog, newer: &Catalog, name: &str) -> bool {
+    let has_service = |slot| {
+        let mut nodes = [older, newer].into_iter().filter_map(|catalog| catalog.at(slot));
+        nodes.any(|node| node.services.iter().any(|service| service.has_name(name)))
+    };
+    (older.readiness(), older.is_partial(), older.locality())
+        != (newer.readiness(), newer.is_partial(), newer.locality())
+        || newer.changes_since(older).into_iter().any(has_service)
+}
+
+/// `random` is where the picks begin, so that clients do not all call the same instance first.
+pub fn balanced(instances: Vec<ServiceInstance>, random: u64) -> Instances {
+    let seed =
+        |instance: &ServiceInstance| xxh64(format!("{}\0{}", instance.node, instance.id).as_bytes(), 0);
+    let seeds = instances.iter().map(seed).collect();
+    Instances(Arc::new(Table { columns: columns(&instances), seeds, instances, position: random.into() }))
+}
+
+fn columns(instances: &[ServiceInstance]) -> Vec<Column> {
+    let local = || instances.iter().enumerate().filter(|(_, instance)| instance.is_local);
+    let mean = local().map(|(_, instance)| f64::from(instance.weight)).sum::<f64>() / local().count() as f64;
+    let mut columns: Vec<_> =
+        local().map(|(own, it)| Column { own, other: own, share: f64::from(it.weight) / mean }).collect();
+
+    // Each column below the mean is filled up from one above it.
+    let (mut short, mut long): (Vec<_>, Vec<_>) = (0..columns.len()).partition(|&at| columns[at].share < 1.0);
+    while let (Some(taker), Some(&giver)) = (short.pop(), long.last()) {
+        columns[taker].other = columns[giver].own;
+        columns[giver].share -= 1.0 - columns[taker].share;
+        if columns[giver].share < 1.0 {
+            short.extend(long.pop());
+        }
+    }
+    columns
+}
+
+impl Instances {
+    /// The instance for your next call. Successive picks spread over the [local](ServiceInstance::is_local) instances in
+    /// proportion to their weights. It takes constant time, and allocates nothing. `None` without instances.
+    pub fn pick(&self) -> Option<&ServiceInstance> {
+        let Table { instances, columns, position, .. } = &*self.0;
+        let scaled = u128::from(position.fetch_add(STRIDE, Relaxed)) * columns.len() as u128;
+
+        let column = columns.get((scaled >> 64) as usize)?;
+        let height = f64::from((scaled >> 32) as u32) / f64::from(u32::MAX);
+        Some(&instances[if height < column.share { column.own } else { column.other }])
+    }
+
+    /// The instance that owns a key, for sharding. All members with the same instances agree, because sites and weights
+    /// play no part. When an instance comes or goes, only its own keys move. `None` without instances.
+    ///
+    /// This is rendezvous hashing, and later releases keep the formula. The owner is the instance with the highest
+    /// `XXH64(key, seed)`, whose `seed` is `XXH64(node + "\0" + id, 0)`. The time grows with the number of instances.
+    pub fn owner(&self, key: impl AsRef<[u8]>) -> Option<&ServiceInstance> {
+        let (owner, _) =
+            self.iter().zip(&self.0.seeds).max_by_key(|(_, seed)| xxh64(key.as_ref(), **seed))?;
+        Some(owner)
+    }
+}
+
+impl Deref for Instances {
+    type Target = [ServiceInstance];
+
+    fn deref(&self) -> &Self::Target {
+        &self.0.instances
+    }
+}
+
+impl ServiceInstance {
+    /// `None` if [`Self::host`] is a host name.
+    pub fn socket_addr(&self) -> Option<SocketAddr> {
+        Some(SocketAddr::new(self.host.parse().ok()?, self.port))
+    }
+}
+
+impl fmt::Display for ServiceInstance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { host, port, .. } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serfdom_proto::swim::Rng;
+
+    use super::*;
+    use crate::testing::node;
+
+    fn instances(count: usize) -> Vec<ServiceInstance> {
+        let nodes = (0..count).map(|n| node(&format!("n{n} 10.0.0.{n} alive service=web port=80")));
+        in_rotation(&Catalog::of_nodes("n0".into(), nodes, false), "web").expect("complete")
+    }
+
+    #[test]
+    fn picks_follow_the_weights_of_the_local_instances() {
+        let rng = &mut Rng::from_seed([66; 32]);
+        for round in 0..50 {
+            let mut all = instances(1 + rng.below(12));
+            for instance in &mut all[1..] {
+                instance.weight = [1, 2, 10, 100, u16::MAX][rng.below(5)];
+                instance.is_local = rng.below(4) > 0;
+            }
+            let all = balanced(all, rng.next_u64());
+            let weight =
+                |instance: &ServiceInstance| if instance.is_local { f64::from(instance.weight) } else { 0.0 };
+
+            let picks: Vec<_> = (0..2000).map(|_| all.pick().expect("some")).collect();
+            for instance in all.iter() {
+                let count = picks.iter().filter(|picked| picked.node == instance.node).count() as f64;
+                let wanted = 2000.0 * weight(instance) / all.iter().map(weight).sum::<f64>();
+                assert!(
+                    (count - wanted).abs() < 10.0 && (instance.is_local || count == 0.0),
+                    "round {round}: {count} of {wanted}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn only_the_keys_of_a_leaving_instance_change_owner() {
+        let before = balanced(instances(10), 0);
+        for gone in before.iter() {
+            let after = balanced(before.iter().filter(|it| *it != gone).cloned().collect(), 1);
+            let keys = || (0..2000).map(|n| format!("key{n}"));
+
+            let moved: Vec<_> = keys().filter(|key| before.owner(key) != after.owner(key)).collect();
+            assert_eq!(moved, Vec::from_iter(keys().filter(|key| before.owner(key) == Some(gone))));
+            assert!((150..250).contains(&moved.len()), "{}", moved.len());
+        }
+    }
+
+    /// The expected owners come from the documented formula and the reference implementation of XXH64.
+    #[test]
+    fn owners_never_change_between_releases() {
+        let all = balanced(instances(10), 0);
+        let owners = ["", "a", "user:42", "größe"].map(|key| all.owner(key).expect("some").node.as_str());
+        assert_eq!(owners, ["n0", "n3", "n4", "n4"]);
+    }
+
+    #[test]
+    fn incomplete_view_differs_from_a_service_without_instances() {
+        assert_eq!(in_rotation(&Catalog::new("a".into(), &[], true), "web"), None);
+
+        let none = balanced(instances(0), 0);
+        assert_eq!((none.pick(), none.owner("key")), (None, None));
+    }
+}

@@ -1,0 +1,107 @@
+//! Service discovery on the same rules as the agent. Its two tasks start at their first use.
+
+pub(crate) mod announcement;
+pub(crate) mod finder;
+pub(super) mod registry;
+pub(crate) mod service;
+pub(crate) mod watch;
+
+use std::sync::{Arc, OnceLock};
+
+use serfdom_discovery::locality::Locality;
+
+use self::announcement::Announcement;
+use self::finder::Finder;
+use self::registry::Registry;
+use self::service::{Service, ServiceError};
+use self::watch::ServiceWatch;
+use crate::config::Config;
+use crate::identity::{Identity, NodeAddress};
+use crate::node::serf::Serf;
+
+/// Announces the services of this node, and finds those of the cluster. Returned by [`Serf::services`].
+///
+/// Neither it nor what it returns keeps the node running, so keep your [`Serf`] too.
+#[derive(Clone, Debug)]
+pub struct Services {
+    serf: Serf,
+}
+
+/// What all handles of a node share.
+pub(super) struct Discovery {
+    locality: Arc<Locality>,
+    registry: OnceLock<Arc<Registry>>,
+    finder: OnceLock<Finder>,
+}
+
+impl<I: Identity, A: NodeAddress> Serf<I, A> {
+    /// Announces and finds [services](crate::services).
+    pub fn services(&self) -> Services {
+        Services { serf: self.detached() }
+    }
+}
+
+impl Services {
+    /// Announces a healthy service until you drop the result. Call it when your server accepts connections.
+    ///
+    /// # Errors
+    /// The service is invalid, does not fit, or is beyond the node's role; its ID is taken; or the node has left.
+    ///
+    /// # Cancel safety
+    /// Dropping the future withdraws the service.
+    pub async fn announce(&self, service: Service) -> Result<Announcement, ServiceError> {
+        if self.serf.read(|node| node.config().accepts_calls) {
+            return Err(ServiceError::Agent);
+        }
+
+        let definition = service.define()?;
+        #[cfg(feature = "trust")]
+        self.check_role(&definition.service.name).await?;
+        Announcement::begin(self.serf.clone(), self.registry().clone(), definition).await
+    }
+
+    /// Follows the instances of the service with this name, in any case, whether agents or programs announce them.
+    pub fn watch(&self, name: impl Into<String>) -> ServiceWatch {
+        let Discovery { finder, locality, .. } = &*self.serf.inner.discovery;
+        finder.get_or_init(|| Finder::start(self.serf.clone(), locality.clone())).watch(name.into())
+    }
+
+    pub(super) fn registry(&self) -> &Arc<Registry> {
+        self.serf.inner.discovery.registry.get_or_init(|| Registry::start(self.serf.clone()))
+    }
+
+    /// A node learns its role from its cluster. If it finds none in time, it announces anyway, and its peers apply the role.
+    #[cfg(feature = "trust")]
+    async fn check_role(&self, service: &str) -> Result<(), ServiceError> {
+        use serfdom_proto::serf::Readiness;
+        use serfdom_proto::serf::trust::Right;
+
+        if !self.serf.trust().is_enforcing() {
+            return Ok(());
+        }
+        self.serf.wait_for_readiness(Readiness::HasMemberStates).await;
+
+        match self.serf.trust().member(self.serf.name()) {
+            Some(Ok(own)) => Ok(own.role.require(Right::Service, service.as_bytes())?),
+            Some(Err(error)) if !error.is_early() => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Discovery {
+    pub(super) fn new(config: &Config) -> Self {
+        let locality = Locality {
+            site: config.site.clone(),
+            zone: config.zone.clone(),
+            failover: config.site_failover.clone(),
+            minimum: config.local_minimum.max(1),
+        };
+        Self { locality: Arc::new(locality), registry: OnceLock::new(), finder: OnceLock::new() }
+    }
+
+    /// Whether an operator's drain of the node is in effect.
+    pub(super) fn is_drained(&self) -> bool {
+        self.registry.get().is_some_and(|registry| registry.read(|local| local.is_drained()))
+    }
+}

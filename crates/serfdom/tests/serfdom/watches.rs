@@ -1,0 +1,153 @@
+//! What a program learns without asking, and how long its start takes. The clock is virtual.
+
+use std::future::poll_fn;
+use std::iter;
+use std::pin::Pin;
+use std::time::Duration;
+
+use futures_core::Stream;
+use serfdom::transport::Memory;
+use serfdom::{Event, Events, Serf, Status};
+use tokio::time::{sleep, timeout};
+
+use crate::virtual_time::{address, cluster, config, start, status};
+use crate::{LIMIT, changed, until, within};
+
+async fn next<S: Stream + Unpin>(stream: &mut S) -> Option<S::Item> {
+    within(poll_fn(|cx| Pin::new(&mut *stream).poll_next(cx))).await
+}
+
+fn own_failures(events: &mut Events) -> usize {
+    iter::from_fn(|| events.try_recv()).filter(|event| *event == Event::PresumedFailed).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_stream_begins_with_the_current_state_and_ends_with_the_node() {
+    let [a, _b] = cluster(&Memory::new()).await;
+    within(a.caught_up()).await.unwrap();
+    a.values().put("k", "v").await.unwrap();
+    a.member_states().set("k", "v").await.unwrap();
+    sleep(LIMIT).await;
+
+    let (mut members, mut values, mut states) =
+        (a.watch_members(), a.values().watch(""), a.member_states().watch());
+    assert_eq!(next(&mut members).await.unwrap().len(), 2);
+    assert_eq!(next(&mut values).await.unwrap().len(), 1);
+    assert_eq!(next(&mut states).await.unwrap().len(), 1);
+    timeout(LIMIT, a.watch_members().changed()).await.expect_err("`changed` still waits for a change");
+
+    a.shutdown().await;
+    assert_eq!(
+        (next(&mut members).await, next(&mut values).await, next(&mut states).await),
+        (None, None, None)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn quick_restart_changes_the_run_id_and_causes_no_event() {
+    let network = Memory::new();
+    let [a, _b, _c] = cluster(&network).await;
+    sleep(LIMIT).await;
+    let (mut watch, mut events) = (a.watch_members(), a.subscribe());
+    let before = watch.next().await.unwrap()[1].run_id().unwrap();
+
+    network.kill(address(2));
+    let b = start(config(&network, 2)).await;
+    b.join(["10.0.0.3"]).await.unwrap();
+
+    let after = within(watch.next()).await.unwrap()[1].run_id().unwrap();
+    assert_ne!(after, before);
+    assert_eq!((b.local_member().unwrap().run_id(), events.try_recv()), (Some(after), None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_learns_each_time_that_it_was_declared_failed() {
+    for seed in 0..5 {
+        let network = Memory::seeded(seed);
+        let [a, b, _c] = cluster(&network).await;
+        let mut events = a.subscribe();
+
+        for seconds in [0, 10, 300] {
+            sleep(LIMIT).await;
+            network.isolate(address(1));
+            until(|| status(&b, "n1") == Some(Status::Failed)).await;
+            sleep(Duration::from_secs(seconds)).await;
+            network.heal_all();
+
+            until(|| status(&b, "n1") == Some(Status::Alive)).await;
+            sleep(Duration::from_secs(5)).await;
+            assert_eq!(own_failures(&mut events), 1, "seed {seed}, {seconds} s");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarted_node_does_not_report_the_failure_of_its_last_run() {
+    let network = Memory::new();
+    let [_a, b, _c] = cluster(&network).await;
+    network.kill(address(1));
+    until(|| status(&b, "n1") == Some(Status::Failed)).await;
+
+    let (a, mut events) = Serf::start(config(&network, 1)).await.unwrap();
+    a.join(["10.0.0.2"]).await.unwrap();
+    sleep(LIMIT).await;
+
+    assert_eq!((status(&b, "n1"), own_failures(&mut events)), (Some(Status::Alive), 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_seed_does_not_delay_the_start_and_is_joined_later() {
+    for is_retry in [false, true] {
+        let network = Memory::new();
+        let (_live, _silent) = (start(config(&network, 1)).await, start(config(&network, 9)).await);
+        network.isolate(address(9));
+        let mut config = config(&network, 2);
+        let list = if is_retry { &mut config.join.retry } else { &mut config.join.start };
+        *list = ["10.0.0.9", "10.0.0.2", "10.0.0.1"].map(String::from).into();
+
+        let starting = async {
+            let node = start(config).await;
+            node.member_states().caught_up().await.unwrap();
+            node
+        };
+        let node = timeout(Duration::from_secs(1), starting).await.expect("the live seed is enough");
+        assert_eq!(node.members().len(), 2);
+
+        sleep(LIMIT).await;
+        network.heal_all();
+        until(|| node.members().len() == 3).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_of_five_seeds_have_their_member_states_before_the_values() {
+    let network = Memory::new();
+    let seeded = |host| {
+        changed(config(&network, host), |config| {
+            config.join.retry = (1..=5).map(|n| address(n).to_string()).collect()
+        })
+    };
+    let (a, _b) = (start(seeded(1)).await, start(seeded(2)).await);
+
+    timeout(Duration::from_secs(5), a.member_states().caught_up()).await.unwrap().unwrap();
+    timeout(Duration::from_secs(1), a.caught_up()).await.expect_err("the other three may have values");
+}
+
+#[tokio::test(start_paused = true)]
+async fn seed_that_answers_after_the_start_replays_no_old_event() {
+    let network = Memory::new();
+    let (fresh, slow) = (start(config(&network, 1)).await, start(config(&network, 9)).await);
+    fresh.user_event("other", "", false).await.unwrap();
+    for _ in 0..5 {
+        slow.user_event("deploy", "", false).await.unwrap();
+    }
+    network.isolate(address(9));
+
+    let mut config = config(&network, 2);
+    config.join.start = vec!["10.0.0.1".into(), "10.0.0.9".into()];
+    let (node, mut events) = Serf::start(config).await.unwrap();
+    network.heal_all();
+
+    until(|| node.members().len() == 3).await;
+    assert_eq!(iter::from_fn(|| events.try_recv()).find(|event| matches!(event, Event::User(_))), None);
+}
