@@ -44,7 +44,7 @@ pub enum ErrorKind {
     Disabled,
     /// The member or the service does not exist.
     NotFound,
-    /// The member runs HashiCorp's Serf, an earlier Serfdom, or a program with the library.
+    /// The member runs HashiCorp's Serf, an earlier Serfdom, or an embedded node that lacks the call.
     Unsupported,
     /// The member has failed or left.
     Gone,

@@ -43,9 +43,8 @@ pub enum Event<I = Name, A = Address> {
         /// Number of all responses.
         all: usize,
     },
-    /// Another member has suspected this node, or declared it unreachable or failed, for example because one of them was
-    /// cut off or blocked. The node has refuted that. Others may have taken over its work meanwhile, so drop what that
-    /// could have made stale.
+    /// This node was cut off from most of its cluster, or its runtime was blocked, and members took it for unreachable
+    /// or failed. It is back now. Others may have taken over its work meanwhile, so drop what that could have made stale.
     PresumedFailed,
 }
 

@@ -65,7 +65,7 @@ async fn node_learns_each_time_that_it_was_declared_failed() {
     for seed in 0..5 {
         let network = Memory::seeded(seed);
         let [a, b, _c] = cluster(&network).await;
-        let mut events = a.subscribe();
+        let (mut events, mut of_healthy) = (a.subscribe(), b.subscribe());
 
         for seconds in [0, 10, 300] {
             sleep(LIMIT).await;
@@ -76,7 +76,11 @@ async fn node_learns_each_time_that_it_was_declared_failed() {
 
             until(|| status(&b, "n1") == Some(Status::Alive)).await;
             sleep(Duration::from_secs(5)).await;
-            assert_eq!(own_failures(&mut events), 1, "seed {seed}, {seconds} s");
+            assert_eq!(
+                (own_failures(&mut events), own_failures(&mut of_healthy)),
+                (1, 0),
+                "seed {seed}, {seconds} s"
+            );
         }
     }
 }
@@ -141,6 +145,10 @@ async fn seed_that_answers_after_the_start_replays_no_old_event() {
     for _ in 0..5 {
         slow.user_event("deploy", "", false).await.unwrap();
     }
+    // With a peer, the events leave its queue of broadcasts.
+    let peer = start(config(&network, 8)).await;
+    peer.join(["10.0.0.9"]).await.unwrap();
+    sleep(LIMIT).await;
     network.isolate(address(9));
 
     let mut config = config(&network, 2);
@@ -148,6 +156,46 @@ async fn seed_that_answers_after_the_start_replays_no_old_event() {
     let (node, mut events) = Serf::start(config).await.unwrap();
     network.heal_all();
 
-    until(|| node.members().len() == 3).await;
+    until(|| node.members().len() == 4).await;
     assert_eq!(iter::from_fn(|| events.try_recv()).find(|event| matches!(event, Event::User(_))), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_smaller_side_of_a_partition_learns_that_it_was_presumed_failed() {
+    let network = Memory::seeded(1);
+    let nodes: [Serf; 7] = cluster(&network).await;
+    let mut events = nodes.each_ref().map(Serf::subscribe);
+    sleep(LIMIT).await;
+
+    network.partition(&[1, 2].map(address), &[3, 4, 5, 6, 7].map(address));
+    sleep(2 * LIMIT).await;
+    network.heal_all();
+    sleep(LIMIT).await;
+
+    assert_eq!(
+        events.each_mut().map(|events| own_failures(events) > 0),
+        [true, true, false, false, false, false, false]
+    );
+}
+
+#[tokio::test]
+async fn node_learns_that_it_was_declared_failed_while_its_runtime_was_blocked() {
+    let network = Memory::new();
+    let fast = |host| serfdom::Config {
+        serf: serfdom::Config::fast(format!("n{host}")).serf,
+        ..config(&network, host)
+    };
+    let own = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let (blocked, mut events) = own.spawn(Serf::start(fast(1))).await.unwrap().unwrap();
+    let peer = start(fast(2)).await;
+    peer.join(["10.0.0.1"]).await.unwrap();
+    until(|| blocked.members().len() == 2).await;
+
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    own.spawn(async move { released.recv() });
+    until(|| status(&peer, "n1") == Some(Status::Failed)).await;
+    drop(release);
+
+    until(|| own_failures(&mut events) > 0).await;
+    own.shutdown_background();
 }

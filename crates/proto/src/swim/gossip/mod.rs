@@ -387,7 +387,8 @@ impl Gossip {
     }
 
     /// When a peer or its host last answered a request of this node.
-    pub(crate) fn last_answer(&self) -> Instant {
+    #[doc(hidden)]
+    pub fn last_answer(&self) -> Instant {
         self.recovery.last_answer()
     }
 }

@@ -5,7 +5,6 @@ use std::mem;
 use serfdom_proto::serf::snapshot::Write;
 use serfdom_proto::serf::state::Stored;
 use serfdom_proto::serf::{self, Calls, Command, Node, Outcome, QueryKey, Readiness};
-use serfdom_proto::swim::Instant;
 use serfdom_proto::wire::encrypt::Key;
 
 use crate::clock::Clock;
@@ -21,6 +20,7 @@ use crate::node::event::Event;
 use crate::node::query_event::QueryEvent;
 use crate::node::serf::files::FileWriters;
 use crate::node::serf::member_updates::Followers;
+use crate::node::serf::own_failures::OwnFailures;
 use crate::node::serf::request::{self, Recipient};
 use crate::node::serf::running_queries::RunningQueries;
 use crate::node::serf::state_watch::{Subject, Watch, Watchers};
@@ -240,7 +240,7 @@ impl EventHandler for SerfHandler {
     fn after_turn(&mut self, node: &mut Node, driver: DriverStats) {
         self.members_version.set(node.members_version());
         self.readiness.set(node.readiness(self.clock.now()));
-        if self.own_failures.has_new(node, self.clock.now()) {
+        if !node.config().accepts_calls && self.own_failures.has_new(node, self.clock.now()) {
             self.subscribers.publish(&Event::PresumedFailed);
         }
         self.watchers.wake(node);
@@ -277,25 +277,5 @@ impl<T: Copy + PartialEq> Published<T> {
         if mem::replace(&mut self.value, value) != value {
             self.signal.notify();
         }
-    }
-}
-
-/// Tells the failures of this run from those of an earlier one, of which a restarted node hears at its join.
-#[derive(Default)]
-struct OwnFailures {
-    count: u64,
-    joined_at: Option<Instant>,
-}
-
-impl OwnFailures {
-    fn has_new(&mut self, node: &Node, now: Instant) -> bool {
-        if node.member_count() > 1 {
-            self.joined_at.get_or_insert(now);
-        }
-
-        let count = node.gossip().refuted_accusations();
-        // No peer suspects a member sooner than that.
-        let is_of_this_run = |joined| now.since(joined) > node.config().gossip.probe_interval;
-        mem::replace(&mut self.count, count) != count && self.joined_at.is_some_and(is_of_this_run)
     }
 }

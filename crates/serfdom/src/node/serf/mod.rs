@@ -11,6 +11,7 @@ pub(crate) mod key_manager;
 mod local_keys;
 pub(crate) mod member_list;
 pub(crate) mod member_updates;
+mod own_failures;
 pub(crate) mod query_responses;
 pub(crate) mod request;
 #[cfg(feature = "trust")]

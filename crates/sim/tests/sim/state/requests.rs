@@ -130,6 +130,13 @@ fn pending_requests_are_limited_on_both_sides() {
 
     sim.run(5 * SECOND);
     assert_eq!(node(sim, 1).stats().requests_received, 4096);
+
+    // Another member still gets half of what is left.
+    for _ in 0..2048 {
+        send(sim, 2, 1, Vec::new(), 60 * SECOND);
+    }
+    sim.run(5 * SECOND);
+    assert_eq!(node(sim, 1).stats().requests_received, 4096 + 2048);
     let id = send(sim, 2, 1, Vec::new(), SECOND);
     assert!(matches!(error(sim, id), RequestError::Rejected(reason) if reason.contains("too many")));
 }
