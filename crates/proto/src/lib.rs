@@ -44,4 +44,6 @@ pub mod swim;
 pub mod text;
 #[doc(hidden)]
 pub mod trees;
+#[doc(hidden)]
+pub mod vec_map;
 pub mod wire;

@@ -1,7 +1,7 @@
 //! A complete machine for programs that need only membership.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use crate::swim::command::{Command, CommandId, Event, Outcome};
@@ -14,6 +14,7 @@ use crate::swim::machine::{EVENTS_KEPT, Input, Machine, Output, Reason};
 use crate::swim::member::State;
 use crate::swim::seeds::ListId;
 use crate::swim::time::Instant;
+use crate::vec_map::VecMap;
 
 /// A gossip machine with its own delegate, ready for a driver. Everything that happens is reported as an
 /// [`Event`]. The delegate supplies state, payloads and policy, and is notified first.
@@ -40,7 +41,7 @@ pub struct Membership {
     events: VecDeque<Event>,
     contacts: Contacts,
     /// The running commands of the contacts. Their numbers count down from the highest.
-    calls: BTreeMap<CommandId, Call>,
+    calls: VecMap<CommandId, Call>,
     calls_begun: u64,
 }
 
@@ -69,7 +70,7 @@ impl Membership {
             delegate,
             events,
             contacts: Contacts::default(),
-            calls: BTreeMap::new(),
+            calls: VecMap::new(),
             calls_begun: 0,
         })
     }

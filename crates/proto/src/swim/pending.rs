@@ -1,6 +1,6 @@
 //! Commands that wait for a broadcast or for an ack.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 use crate::swim::command::{CommandId, Failure, Outcome};
@@ -9,13 +9,14 @@ use crate::swim::identity::Peer;
 use crate::swim::message::{Outgoing, Piggyback, encode_ping};
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
+use crate::vec_map::VecMap;
 
 /// The commands that wait, with their timers. Each of them is finished exactly once.
 #[derive(Debug, Default)]
 pub(crate) struct PendingCommands {
     broadcasts: BTreeSet<CommandId>,
     /// Ping commands, by sequence number.
-    pings: BTreeMap<u32, PendingPing>,
+    pings: VecMap<u32, PendingPing>,
 }
 
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 //! Each member may send one ack and one response. A query ends with its timeout. It ends earlier if every
 //! recipient that is still present has sent what the query asked for.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use crate::serf::command::Failure;
@@ -12,8 +12,8 @@ use crate::serf::event::Event;
 use crate::serf::members::table::Table;
 use crate::serf::message::Certificate;
 use crate::serf::query::{Query, QueryOutcome, QueryReply};
-use crate::swim::TimeMap;
-use crate::swim::{Address, CommandId, Instant, LoggedName, Name, Rng, Severity, Topic};
+use crate::swim::{Address, CommandId, Instant, LoggedName, Name, Rng, Severity, TimeMap, Topic};
+use crate::vec_map::VecMap;
 use crate::wire::serf::{FLAG_ACK, QueryResponse};
 
 /// Most names stored for running queries, at about 40 bytes each. It allows a hundred concurrent queries in a
@@ -108,7 +108,7 @@ impl PendingQuery {
 /// The running queries of this node.
 #[derive(Debug, Default)]
 pub(super) struct PendingQueries {
-    queries: BTreeMap<QueryId, PendingQuery>,
+    queries: VecMap<QueryId, PendingQuery>,
     deadlines: TimeMap<QueryId>,
     /// Number of stored names, as counted for [`NAMES_MAX`].
     names: usize,
@@ -224,7 +224,7 @@ impl PendingQueries {
     /// Stops waiting for replies of a member that failed or left.
     pub(super) fn stop_waiting_for(&mut self, cx: &mut Context, name: &Name) {
         let mut complete = Vec::new();
-        for (id, query) in &mut self.queries {
+        for (id, query) in self.queries.iter_mut() {
             if let Some(missing) = &mut query.missing
                 && missing.remove(name)
             {

@@ -14,7 +14,6 @@
 //! refusal is evidence only if the port accepted a connection from this node before. Otherwise a firewall may
 //! be the reason.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::swim::config::Config;
@@ -28,6 +27,7 @@ use crate::swim::members::update::{Symptom, Unreachable};
 use crate::swim::members::view::View;
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
+use crate::vec_map::VecMap;
 
 /// Untested stream ports of observed members that are dialled in each probe interval.
 const FIRST_DIALS: usize = 2;
@@ -38,9 +38,9 @@ const DIALS_MAX: u8 = 3;
 #[derive(Debug, Default)]
 pub(crate) struct CrashChecks {
     /// The running checks, by sequence number.
-    checks: BTreeMap<u32, Check>,
+    checks: VecMap<u32, Check>,
     /// The stream ports that were dialled. Few members have an entry.
-    ports: BTreeMap<Slot, StreamPort>,
+    ports: VecMap<Slot, StreamPort>,
 }
 
 /// The result of the dials to the stream port of a member.

@@ -1,6 +1,5 @@
 //! Measured round-trip times. The waits of the failure detector follow them.
 
-use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use crate::swim::config::Config;
@@ -8,6 +7,7 @@ use crate::swim::detector::ping::first_wait;
 use crate::swim::identity::Name;
 use crate::swim::member::Slot;
 use crate::swim::members::table::Members;
+use crate::vec_map::VecMap;
 
 /// Each measurement moves the mean by this fraction of its difference.
 const MEAN_WEIGHT: u32 = 8;
@@ -15,9 +15,9 @@ const MEAN_WEIGHT: u32 = 8;
 /// The times to the members that have answered this node.
 #[derive(Debug, Default)]
 pub(crate) struct RoundTrips {
-    members: BTreeMap<Slot, Times>,
+    members: VecMap<Slot, Times>,
     /// For the members without times of their own. The key of the own site is `None`.
-    sites: BTreeMap<Option<Name>, Times>,
+    sites: VecMap<Option<Name>, Times>,
 }
 
 #[derive(Debug, Clone, Copy)]

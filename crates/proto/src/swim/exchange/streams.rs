@@ -8,7 +8,6 @@
 //! A stream leaves the table when it ends, and its timer is cancelled. Events of a closed stream may still
 //! arrive, and are ignored.
 
-use alloc::collections::BTreeMap;
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -29,6 +28,7 @@ use crate::swim::members::table::Members;
 use crate::swim::message::{encode, local_source};
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
+use crate::vec_map::VecMap;
 use crate::wire::stream::StreamReader;
 use crate::wire::swim::{ErrReply, Kind, Ping, UserHeader};
 
@@ -41,7 +41,7 @@ const UNKNOWN_HOSTS_PART: usize = 64;
 /// The table of open streams.
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
-    open: BTreeMap<StreamId, Stream>,
+    open: VecMap<StreamId, Stream>,
     /// The number of the stream that this node dialled last.
     last_dialled: u64,
 }

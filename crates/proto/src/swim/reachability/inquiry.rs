@@ -6,7 +6,6 @@
 //! The observers of a member are in its site, and may have lost power with it. So an inquiry in the own site also asks
 //! *substitutes* in other sites. They only relay a ping, so any observer that reaches the member answers first.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -25,6 +24,7 @@ use crate::swim::reachability::timing::{is_late, step};
 use crate::swim::reachability::verdicts::Verdicts;
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
+use crate::vec_map::VecMap;
 
 /// Rounds with a dial and requests. The later ones replace lost packets, and observers that are down.
 const ROUNDS: usize = 4;
@@ -44,7 +44,7 @@ pub(crate) const SWEPT_BY_SURVIVOR: usize = 32;
 /// The running inquiries.
 #[derive(Debug)]
 pub(crate) struct Inquiries {
-    running: BTreeMap<Slot, Inquiry>,
+    running: VecMap<Slot, Inquiry>,
     for_peers: Quota,
     /// The earliest time of the next sweep.
     next_sweep: Instant,
@@ -117,7 +117,7 @@ pub(crate) enum Progress {
 impl Inquiries {
     pub(crate) fn new() -> Self {
         Self {
-            running: BTreeMap::new(),
+            running: VecMap::new(),
             for_peers: Quota::new(FOR_PEERS_PER_SECOND),
             next_sweep: Instant::ZERO,
         }

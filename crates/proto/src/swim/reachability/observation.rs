@@ -3,7 +3,6 @@
 //! The requester receives an ack as soon as the member or its host answers, and a nack after a silence of
 //! several round trips. It receives nothing if this node was late.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -21,6 +20,7 @@ use crate::swim::quota::Quota;
 use crate::swim::reachability::timing::{is_late, step};
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
+use crate::vec_map::VecMap;
 use crate::wire::swim::{Ack, IndirectPing, Kind, Nack};
 
 /// Pings before the nack. Every second one is sent with a dial.
@@ -37,7 +37,7 @@ const REQUESTS_PER_SECOND: u32 = 128;
 /// The running observations, by member. There are at most [`Config::observers`].
 #[derive(Debug)]
 pub(crate) struct Observations {
-    running: BTreeMap<Slot, Observation>,
+    running: VecMap<Slot, Observation>,
     requests: Quota,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Observations {
 struct Observation {
     requesters: Vec<Requester>,
     /// When each ping was sent, by its sequence number.
-    pings: BTreeMap<u32, Instant>,
+    pings: VecMap<u32, Instant>,
     /// The time between two pings.
     interval: Duration,
     /// Until this time an answer counts, also after the nack. It corrects the known round-trip time.
@@ -89,7 +89,7 @@ impl Request {
 
 impl Observations {
     pub(crate) fn new() -> Self {
-        Self { running: BTreeMap::new(), requests: Quota::new(REQUESTS_PER_SECOND) }
+        Self { running: VecMap::new(), requests: Quota::new(REQUESTS_PER_SECOND) }
     }
 
     /// Begins an observation, or adds the requester to the running one. `round_trip` is the measured time to
@@ -123,7 +123,7 @@ impl Observations {
         let silence = silence(env.config(), round_trip).max(env.load.answer_time(env.config()));
         let mut observation = Observation {
             requesters: [requester].into(),
-            pings: BTreeMap::new(),
+            pings: VecMap::new(),
             interval: silence / PINGS,
             end: env.now() + silence.max(env.config().probe_timeout.saturating_mul(TIMEOUTS)),
             has_sent_nacks: false,

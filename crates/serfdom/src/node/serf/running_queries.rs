@@ -1,9 +1,8 @@
 //! Routes the replies to the queries of this node to their callers.
 
-use std::collections::BTreeMap;
-
 use serfdom_proto::serf::{QueryOutcome, QueryReply};
 use serfdom_proto::swim::CommandId;
+use serfdom_proto::vec_map::VecMap;
 
 use crate::node::subscription::EventSender;
 
@@ -19,7 +18,7 @@ pub(super) enum QueryPart {
 /// The queue of each running query, by the ID of its command.
 #[derive(Default)]
 pub(super) struct RunningQueries {
-    queues: BTreeMap<CommandId, EventSender<QueryPart>>,
+    queues: VecMap<CommandId, EventSender<QueryPart>>,
 }
 
 impl RunningQueries {

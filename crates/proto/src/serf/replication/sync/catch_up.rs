@@ -9,7 +9,7 @@
 //! A complete disk makes the values readable before that. It is no proof for others: the disk may be old. After
 //! `stale_after`, the node serves the values of any complete disk that it can reach, as possibly stale.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::mem;
@@ -23,6 +23,7 @@ use crate::serf::replication::set::Set;
 use crate::serf::replication::sync::repair::Source;
 use crate::serf::replication::values::kinship::Kinship;
 use crate::swim::{Backoff, Instant, Name, Peer, SMALL_CLUSTER, Severity};
+use crate::vec_map::VecMap;
 
 /// The first pause between two rounds of questions. It doubles with each round, as does the number of peers.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
@@ -73,7 +74,7 @@ pub(crate) struct CatchUp {
     given_up: BTreeSet<Name>,
     /// For each set, the peers that had not caught up either, and whose entries this node has. Each has the size of
     /// the cluster that it knows of: a new node lacks that.
-    consulted: [BTreeMap<Name, usize>; 4],
+    consulted: [VecMap<Name, usize>; 4],
     /// The members and seeds that this node knew of in its last round.
     size: Option<usize>,
     /// For each set, the first round in which this node has waited for a live peer without progress.

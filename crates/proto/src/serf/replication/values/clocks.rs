@@ -3,7 +3,7 @@
 //! Digests carry the sender's date. A delayed message looks like a slow clock, so a difference counts only after a
 //! question with a quick reply. A node that most of its peers outvote uses their date.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
@@ -11,6 +11,7 @@ use core::time::Duration;
 use crate::serf::context::Context;
 use crate::serf::replication::quorum::is_majority;
 use crate::swim::{Instant, LoggedName, Name, Severity, Topic};
+use crate::vec_map::VecMap;
 
 const SECOND: i64 = 1_000_000_000;
 /// Clocks that differ by up to this many nanoseconds count as equal.
@@ -33,9 +34,9 @@ pub(super) struct Clocks {
     /// How far most peers are from this node, if they outvote it. Else 0.
     correction: i64,
     agreeing: BTreeSet<Name>,
-    differing: BTreeMap<Name, i64>,
+    differing: VecMap<Name, i64>,
     /// The peer and the time of each question, by its ID.
-    questions: BTreeMap<u64, (Name, Instant)>,
+    questions: VecMap<u64, (Name, Instant)>,
     needs_survey: bool,
     next_recheck: Instant,
 }
@@ -67,7 +68,8 @@ impl Clocks {
         let now = cx.now();
         let difference = date.checked_signed_diff(self.own_date(now)).unwrap_or(i64::MAX);
 
-        if let Some((_, (_, asked))) = self.questions.extract_if(id..=id, |_, (name, _)| name == peer).next()
+        if self.questions.get(&id).is_some_and(|(name, _)| name == peer)
+            && let Some((_, asked)) = self.questions.remove(&id)
         {
             let round_trip = now.since(asked);
             if round_trip <= REPLY_TIME {

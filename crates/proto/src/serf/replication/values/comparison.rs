@@ -3,7 +3,6 @@
 //! Under constant writes, two nodes never have the same digest. But a bucket that has been equal once had all that this
 //! node had in it before. So the node asks a peer for its sums, until each bucket has been equal once.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -16,6 +15,7 @@ use crate::serf::replication::messages::{Question, encode};
 use crate::serf::replication::set::Set;
 use crate::serf::replication::values::kinship::Kinship;
 use crate::swim::{Instant, Name, Peer, TimeMap};
+use crate::vec_map::VecMap;
 
 /// The shortest time between two questions to one peer, whatever the probe timeout is.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -39,7 +39,7 @@ pub(super) struct Comparison {
     pub(super) id: u64,
     question: Question,
     /// The buckets of each peer that have not been equal yet.
-    open: BTreeMap<Name, Vec<u8>>,
+    open: VecMap<Name, Vec<u8>>,
     /// When each peer is asked next. A peer with open buckets and without a time is given up.
     questions: TimeMap<Name>,
     agreed: usize,
@@ -52,7 +52,7 @@ impl Comparison {
         Self {
             id: cx.rng.next_u64(),
             question,
-            open: BTreeMap::new(),
+            open: VecMap::new(),
             questions: TimeMap::default(),
             agreed: 0,
             last_progress: cx.now(),

@@ -5,7 +5,7 @@
 //!
 //! A new node in a cluster with two IDs takes that of two thirds of the members, or else that of its seeds.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -17,6 +17,7 @@ use crate::serf::replication::store::Store;
 use crate::serf::roster::Roster;
 use crate::serf::state::Lineage;
 use crate::swim::{Address, LoggedName, Name, Severity, Topic};
+use crate::vec_map::VecMap;
 
 /// Most peers with this node's ID that are remembered. They are only counted against the foreign ones.
 const KIN_MAX: usize = 64;
@@ -34,7 +35,7 @@ pub(crate) struct Kinship {
     /// The peers that have had no higher floor than this node, at some time since its start.
     witnesses: BTreeSet<Name>,
     /// The members that this node exchanges no values with, and their IDs.
-    foreign: BTreeMap<Name, u64>,
+    foreign: VecMap<Name, u64>,
     /// For a node that enforces roles: the members whose copies do not count.
     unverified: BTreeSet<Name>,
     /// The members that this node has joined, before its ID was settled.
@@ -247,7 +248,7 @@ impl Kinship {
 
     /// The ID that most foreign members have. `None` for a new node, which has no cluster of its own to give up.
     pub(super) fn foreign_cluster(&self) -> Option<u64> {
-        let mut members = BTreeMap::<u64, usize>::new();
+        let mut members = VecMap::<u64, usize>::new();
         for cluster in self.foreign.values().filter(|cluster| **cluster != self.lineage.former) {
             *members.entry(*cluster).or_default() += 1;
         }
