@@ -43,8 +43,10 @@ pub enum Event<I = Name, A = Address> {
         /// Number of all responses.
         all: usize,
     },
-    /// This node was cut off from most of its cluster, or its runtime was blocked, and members took it for unreachable
-    /// or failed. It is back now. Others may have taken over its work meanwhile, so drop what that could have made stale.
+    /// Members have taken this node for unreachable or failed, for example because it was cut off or its runtime was
+    /// blocked. It is back now. Others may have taken over its work meanwhile, so drop what that could have made stale.
+    ///
+    /// An absence of under three probe intervals can go unreported right after the join, or while another member is lost.
     PresumedFailed,
 }
 
