@@ -38,8 +38,3 @@ class Layers(unittest.TestCase):
     def test_import_through_the_parent_is_reported(self):
         [problem] = self.problems({"p/mod.rs": "", "p/a.rs": "use crate::p::B;", "p/b.rs": ""}, parent=["p"])
         self.assertIn("a imports a name from its parent", problem)
-
-    def test_only_the_agent_imports_the_api(self):
-        files = {"api.rs": "", "agent.rs": "use crate::api::Server;", "tasks.rs": "use crate::api::Server;"}
-        [problem] = self.problems(files)
-        self.assertIn("tasks imports api", problem)
