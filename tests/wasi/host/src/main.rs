@@ -21,7 +21,7 @@ impl WasiView for Host {
 
 fn main() -> wasmtime::Result<ExitCode> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    // The baseline compiler is quick even in a debug build.
+    // The program runs once, so it is not worth optimizing.
     let engine = Engine::new(Config::new().strategy(Strategy::Winch))?;
     let program = Component::from_file(&engine, &arguments[0])?;
     let mut linker = Linker::new(&engine);

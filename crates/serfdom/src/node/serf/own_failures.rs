@@ -18,7 +18,7 @@ pub(super) struct OwnFailures {
     /// `None` without peers.
     answered_at: Option<Instant>,
     out_of_touch_at: Option<Instant>,
-    /// When a baseless accusation was last to be expected.
+    /// When this node last had a lost member, or no peers. Accusations that follow may be baseless.
     expected_at: Option<Instant>,
     /// Whether the node lacked half of its cluster in the previous turn.
     lacked_majority: bool,
