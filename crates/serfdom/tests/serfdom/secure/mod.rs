@@ -40,7 +40,7 @@ pub(crate) async fn start(
     let mut config = Config { transport, runtime: Some(runtime.clone()), ..config(name, bind) };
     config.user_event_size_limit = 9216;
     // Encryption is slow in debug builds.
-    config.gossip.stream_timeout = crate::LIMIT;
+    config.gossip.stream_timeout = LIMIT;
     within(Serf::start(config)).await.unwrap()
 }
 
