@@ -24,6 +24,8 @@ use serfdom_proto::serf::{Command, Event, Outcome, Tags, state};
 use serfdom_proto::swim::{CommandId, Instant, Name, Rng};
 use serfdom_sim::{NodeIndex, Sim};
 
+use super::join_list::JoinList;
+
 /// A fault that a test plants in the agent, to show that a rule catches it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plant {
@@ -56,6 +58,7 @@ pub(super) struct Disk {
 pub(super) struct Agent {
     pub(super) local: Local,
     pub(super) view: View,
+    join_list: JoinList,
     reader: MemberReader,
     changed_states: Vec<Name>,
     announcements: Vec<(CommandId, Target)>,
@@ -97,6 +100,7 @@ impl Machine {
         self.agent = Some(Agent {
             local,
             view: View::new(name),
+            join_list: JoinList::follow(sim, self.at),
             reader: MemberReader::default(),
             changed_states: Vec::new(),
             announcements: Vec::new(),
@@ -115,8 +119,9 @@ impl Machine {
         }
     }
 
-    pub(super) fn handle(&mut self, event: Event, now: Instant) {
-        let Some(agent) = &mut self.agent else { return };
+    pub(super) fn handle(&mut self, sim: &mut Sim, event: Event) {
+        let (now, Some(agent)) = (sim.now(), &mut self.agent) else { return };
+        agent.join_list.handle(sim, &event);
         match event {
             Event::MemberStateChanged(name) if self.plant != Some(Plant::MissesStateChanges) => {
                 agent.changed_states.push(name)

@@ -2,6 +2,7 @@
 //! `README.md` lists the rules.
 
 mod client;
+mod join_list;
 mod machine;
 
 use std::collections::BTreeSet;
@@ -126,7 +127,7 @@ impl Cluster<'_> {
             let until = end.min(self.sim.now() + TICK);
             while let Some((at, event)) = self.sim.advance(until) {
                 (self.tracer)(self.sim.now(), TraceEvent::Event(at, &event));
-                self.machines[at].handle(event, self.sim.now());
+                self.machines[at].handle(&mut self.sim, event);
             }
 
             self.clients.iter_mut().for_each(Client::receive);
@@ -235,14 +236,7 @@ impl Cluster<'_> {
 
         self.note(at, format_args!("starts"));
         self.machines[at].start(&mut self.sim, None);
-        self.join(at);
         self.check_services()
-    }
-
-    fn join(&mut self, at: NodeIndex) {
-        let peers =
-            (0..self.machines.len()).filter(|peer| *peer != at).map(|peer| self.sim.peer(peer)).collect();
-        self.sim.command(at, |id| Command::Join { id, peers, ignore_old: false });
     }
 
     /// Ends the faults of machines and of the network, and waits until all views are right.
@@ -262,13 +256,6 @@ impl Cluster<'_> {
                 self.check_rest().and_then(|()| self.check_answers(VIEWS_AGREE, &self.right_answer()));
             if verdict.is_ok() || self.sim.now() >= end {
                 return verdict;
-            }
-
-            // As `retry_join` does. A power failure soon after the first start leaves an empty snapshot.
-            for at in 0..self.machines.len() {
-                if self.sim.node(at).is_some_and(|node| node.member_names().count() == 1) {
-                    self.join(at);
-                }
             }
         }
     }
@@ -401,6 +388,11 @@ mod tests {
             |seed| run(seed, None, None).unwrap_or_else(|error| panic!("seed {seed}: {error}")).digest;
         let digests = Vec::from_iter((1..=10).map(digest));
         assert_eq!(digests[0], digest(1));
+    }
+
+    #[test]
+    fn members_meet_after_power_failures_and_a_join_that_timed_out() {
+        run(1_799_808_442, None, None).unwrap_or_else(|error| panic!("{error}"));
     }
 
     #[test]
