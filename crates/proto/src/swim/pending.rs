@@ -1,6 +1,5 @@
 //! Commands that wait for a broadcast or for an ack.
 
-use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 use crate::swim::command::{CommandId, Failure, Outcome};
@@ -14,7 +13,7 @@ use crate::vec_map::VecMap;
 /// The commands that wait, with their timers. Each of them is finished exactly once.
 #[derive(Debug, Default)]
 pub(crate) struct PendingCommands {
-    broadcasts: BTreeSet<CommandId>,
+    broadcasts: VecMap<CommandId, ()>,
     /// Ping commands, by sequence number.
     pings: VecMap<u32, PendingPing>,
 }
@@ -31,12 +30,12 @@ impl PendingCommands {
         if !timeout.is_zero() {
             env.set_timer(Timer::Command(id), timeout);
         }
-        self.broadcasts.insert(id);
+        self.broadcasts.insert(id, ());
     }
 
     /// Finishes a command that waits for its broadcast, unless it is finished already.
     pub(crate) fn end_broadcast(&mut self, env: &mut Env, id: CommandId, outcome: Outcome) {
-        if self.broadcasts.remove(&id) {
+        if self.broadcasts.remove(&id).is_some() {
             env.timers.cancel(Timer::Command(id));
             env.finish_command(id, outcome);
         }

@@ -1,13 +1,14 @@
 //! The latest user events, which this node sends to peers in full states.
 
 use alloc::borrow::Cow;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
 use crate::serf::trust::Proof;
 use crate::swim::Name;
+use crate::vec_map::VecMap;
 use crate::wire::List;
 use crate::wire::serf::{Event, UserEvents};
 
@@ -47,13 +48,13 @@ pub(super) struct EventBuffer {
     /// Most Lamport times kept.
     size: usize,
     /// Empty on an idle node, to save memory.
-    slots: BTreeMap<u64, VecDeque<StoredEvent>>,
+    slots: VecMap<u64, VecDeque<StoredEvent>>,
     bytes: usize,
 }
 
 impl EventBuffer {
     pub(super) fn new(size: usize) -> Self {
-        Self { size, slots: BTreeMap::new(), bytes: 0 }
+        Self { size, slots: VecMap::new(), bytes: 0 }
     }
 
     pub(super) fn push(&mut self, ltime: u64, event: StoredEvent) {
@@ -84,7 +85,7 @@ impl EventBuffer {
 
     pub(super) fn to_wire(&self) -> WireEvents<'_> {
         let mut times = Vec::with_capacity(self.slots.len());
-        for (&ltime, slot) in &self.slots {
+        for (&ltime, slot) in self.slots.iter() {
             times.push(WireTime { ltime, events: slot.iter().map(StoredEvent::to_wire).collect() });
         }
         WireEvents { size: self.size, times }

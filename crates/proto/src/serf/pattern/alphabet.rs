@@ -16,7 +16,7 @@ const FIRST_NON_ASCII: char = '\u{80}';
 #[derive(Debug, Clone)]
 pub(super) struct Alphabet {
     /// The representative of each range of characters, by the first character of the range.
-    ranges: BTreeMap<char, char>,
+    ranges: Vec<(char, char)>,
 }
 
 impl Alphabet {
@@ -26,14 +26,14 @@ impl Alphabet {
         sets.collect(hir)?;
 
         let mut representatives = BTreeMap::new();
-        let mut ranges = BTreeMap::new();
+        let mut ranges = Vec::new();
         for &first in sets.boundaries().range(FIRST_NON_ASCII..) {
             let representative = if sets.literals.contains(&first) {
                 first
             } else {
                 *representatives.entry(sets.classes_with(first)).or_insert(first)
             };
-            ranges.insert(first, representative);
+            ranges.push((first, representative));
         }
         Some(Self { ranges })
     }
@@ -41,7 +41,7 @@ impl Alphabet {
     /// The expression for texts in this alphabet.
     pub(super) fn reduce(&self, hir: &Hir) -> Hir {
         let ascii = ClassUnicodeRange::new('\0', '\x7f');
-        let representatives = self.ranges.values().map(|&c| ClassUnicodeRange::new(c, c));
+        let representatives = self.ranges.iter().map(|&(_, c)| ClassUnicodeRange::new(c, c));
         restrict(hir, &ClassUnicode::new(representatives.chain([ascii])))
     }
 
@@ -50,7 +50,8 @@ impl Alphabet {
         let mut encoded = Vec::with_capacity(text.len());
         for chunk in text.utf8_chunks() {
             for c in chunk.valid().chars() {
-                let representative = self.ranges.range(..=c).next_back().map_or(c, |(_, &it)| it);
+                let end = self.ranges.partition_point(|&(first, _)| first <= c);
+                let representative = self.ranges[..end].last().map_or(c, |&(_, it)| it);
                 encoded.extend(representative.encode_utf8(&mut [0; 4]).as_bytes());
             }
             encoded.extend(chunk.invalid());

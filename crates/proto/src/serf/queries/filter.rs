@@ -91,7 +91,7 @@ pub(super) fn encode(query: &Query) -> Vec<Cow<'static, [u8]>> {
 /// The present members that match the filters. `None` if a regex does not compile here: it may on other
 /// nodes.
 pub(super) fn expected_responders(table: &Table, query: &Query) -> Option<BTreeSet<Name>> {
-    let nodes: BTreeSet<&Name> = query.nodes.iter().collect_tree();
+    let nodes: BTreeSet<Name> = query.nodes.iter().cloned().collect_tree();
     let mut patterns = Vec::new();
     for (tag, expr) in &query.tags {
         let Ok(Some(pattern)) = Pattern::of_peer(LARGE, expr.as_bytes(), &mut |_| true) else { return None };

@@ -1,6 +1,5 @@
 //! Pings on behalf of other nodes that wait for an ack.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::swim::env::Env;
@@ -8,6 +7,7 @@ use crate::swim::identity::Peer;
 use crate::swim::members::table::Members;
 use crate::swim::message::{Outgoing, Piggyback, encode};
 use crate::swim::timer::Timer;
+use crate::vec_map::VecMap;
 use crate::wire::swim::{Ack, Kind, Nack};
 
 /// A ping on behalf of another node.
@@ -23,14 +23,14 @@ pub(super) struct Relay {
 
 /// The relays, by the sequence number of this node's ping.
 #[derive(Debug, Default)]
-pub(super) struct Relays(BTreeMap<u32, Relay>);
+pub(super) struct Relays(VecMap<u32, Relay>);
 
 impl Relays {
     /// Adds a relay. At the limit, it replaces the oldest one.
     pub(super) fn insert(&mut self, env: &mut Env, seq: u32, relay: Relay) {
         // Sequence numbers wrap around, so the next higher one in use is the oldest.
         if self.0.len() >= env.config().limits.max_relays
-            && let Some((&oldest, _)) = self.0.range(seq..).chain(&self.0).next()
+            && let Some(oldest) = self.0.keys().copied().min_by_key(|other| other.wrapping_sub(seq))
         {
             self.remove(env, oldest);
             env.stats.dropped_answers += 1;

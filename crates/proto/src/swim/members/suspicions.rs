@@ -1,16 +1,15 @@
 //! The running suspicions and their timers.
 
-use alloc::collections::BTreeMap;
-
 use crate::swim::env::Env;
 use crate::swim::member::Slot;
 use crate::swim::members::table::Members;
 use crate::swim::suspicion::{Suspicion, confirmations_wanted, shortest};
 use crate::swim::timer::Timer;
+use crate::vec_map::VecMap;
 
 /// The suspicion of each suspected member. Kept outside the table, since few members have one.
 #[derive(Debug, Default)]
-pub(super) struct Suspicions(BTreeMap<Slot, Suspicion>);
+pub(super) struct Suspicions(VecMap<Slot, Suspicion>);
 
 impl Suspicions {
     pub(super) fn get(&self, slot: Slot) -> Option<&Suspicion> {
@@ -53,7 +52,7 @@ impl Suspicions {
 
     /// Sets the number of members that can confirm a suspicion.
     pub(super) fn set_witnesses(&mut self, env: &mut Env, witnesses: usize) {
-        for (slot, suspicion) in &mut self.0 {
+        for (slot, suspicion) in self.0.iter_mut() {
             suspicion.set_witnesses(witnesses);
             set_timer(env, *slot, suspicion);
         }

@@ -28,6 +28,7 @@ use crate::swim::origin::Origin;
 use crate::swim::time::Instant;
 use crate::swim::time_map::TimeMap;
 use crate::swim::timer::Timer;
+use crate::vec_map::VecMap;
 
 /// Maximum number of simultaneous dials.
 const DIALS_MAX: usize = 32;
@@ -84,7 +85,7 @@ pub(super) struct Verifier {
     /// When the failed dials stop counting towards [`DIALS_MAX`], in ascending order.
     failed_dials: VecDeque<Instant>,
     /// The number of stored claims of each peer, by its [`Origin`].
-    per_peer: BTreeMap<u32, usize>,
+    per_peer: VecMap<u32, usize>,
     /// Number of claims so far.
     arrivals: u64,
 }

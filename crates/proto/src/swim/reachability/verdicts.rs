@@ -4,7 +4,6 @@
 //! again. When the member refutes it, the new incarnation ends the verdict on all nodes. That needs no further
 //! message, so it also works for HashiCorp's nodes.
 
-use alloc::collections::BTreeMap;
 use core::mem;
 use core::time::Duration;
 
@@ -21,6 +20,7 @@ use crate::swim::message::{Outgoing, Piggyback, Verdict, encode, encode_ping};
 use crate::swim::reachability::timing::step;
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
+use crate::vec_map::VecMap;
 use crate::wire::swim::{Accusation, Kind};
 
 /// Probe intervals after which a verdict lapses, unless the member is suspected. Such a member answers its
@@ -29,7 +29,7 @@ const LAPSE_INTERVALS: u32 = 10;
 
 /// The verdict on each unreachable member.
 #[derive(Debug, Default)]
-pub(crate) struct Verdicts(BTreeMap<Slot, Entry>);
+pub(crate) struct Verdicts(VecMap<Slot, Entry>);
 
 #[derive(Debug)]
 struct Entry {

@@ -14,6 +14,7 @@ use crate::serf::replication::sets::Sets;
 use crate::serf::state::entry::position;
 use crate::swim::{Instant, Name};
 use crate::trees::CollectTree;
+use crate::vec_map::VecMap;
 
 /// Most entries that wait for a fetch. A pull has room for this many spans.
 const WANTED_MAX: usize = BUCKETS;
@@ -25,7 +26,7 @@ const RUNNING_MAX: usize = 4;
 pub(super) struct Fetches {
     wanted: BTreeMap<(Set, Name), Wanted>,
     /// By the ID of the request.
-    running: BTreeMap<u64, Fetch>,
+    running: VecMap<u64, Fetch>,
 }
 
 /// A version that a peer has.
@@ -97,7 +98,8 @@ impl Fetches {
     /// Ends a fetch. If the peer has cut its page at `next`, the further entries are wanted again. Returns false
     /// if no fetch of this set has the ID.
     pub(super) fn end(&mut self, set: Set, id: u64, next: Option<u64>) -> bool {
-        let Some((_, fetch)) = self.running.extract_if(id..=id, |_, fetch| fetch.set == set).next() else {
+        let is_expected = self.running.get(&id).is_some_and(|fetch| fetch.set == set);
+        let Some(fetch) = is_expected.then(|| self.running.remove(&id)).flatten() else {
             return false;
         };
 
@@ -128,7 +130,7 @@ impl Fetches {
     }
 }
 
-fn is_running(running: &BTreeMap<u64, Fetch>, set: Set, key: &Name) -> bool {
+fn is_running(running: &VecMap<u64, Fetch>, set: Set, key: &Name) -> bool {
     running.values().any(|fetch| fetch.set == set && fetch.keys.contains_key(key))
 }
 

@@ -24,6 +24,7 @@ use crate::serf::state::limits::{
 use crate::serf::state::member_state::{MemberState, check_key};
 use crate::serf::state::write::{Operation, Write};
 use crate::swim::{CommandId, Name};
+use crate::vec_map::VecMap;
 
 /// A deleted prefix renews the deletions below it, unless they are more. Otherwise a prefix that is deleted regularly
 /// would keep all its keys from being forgotten.
@@ -43,7 +44,7 @@ pub(crate) struct Batch {
     /// The new entries.
     pub(crate) values: BTreeMap<Name, Entry>,
     /// The changed parts of the state of this node, by number.
-    pub(crate) parts: BTreeMap<u8, MemberState>,
+    pub(crate) parts: VecMap<u8, MemberState>,
     pub(crate) records: Vec<Entry>,
     /// The room that the shared values take after the batch.
     usage: Usage,
@@ -56,7 +57,7 @@ impl Batch {
         Self {
             writes: Vec::new(),
             values: BTreeMap::new(),
-            parts: BTreeMap::new(),
+            parts: VecMap::new(),
             records: Vec::new(),
             usage,
             stamping,
@@ -107,7 +108,7 @@ impl Batch {
         sets: &Sets,
         changes: &[(u8, String, Option<Vec<u8>>)],
     ) -> Result<(), StateError> {
-        let mut by_part = BTreeMap::<u8, Vec<_>>::new();
+        let mut by_part = VecMap::<u8, Vec<_>>::new();
         for (number, key, value) in changes {
             by_part.entry(*number).or_default().push((key.as_str(), value.as_deref()));
         }
@@ -120,7 +121,9 @@ impl Batch {
                 changed.push((number, after));
             }
         }
-        self.parts.extend(changed);
+        for (number, part) in changed {
+            self.parts.insert(number, part);
+        }
         Ok(())
     }
 
