@@ -71,7 +71,7 @@ impl Settings {
             (Effect::Field(_) | Effect::Shared(_), Ok("")) => {}
             (Effect::Field(field), text) => self.field_variable(row, field, name, text?)?,
             (Effect::Shared(_), Ok(text)) => self.add_or_warn(row, name, join_value(row, text)),
-            (Effect::Shared(_), Err(error)) => self.warn(name, error),
+            (Effect::Shared(_), Err(error)) => self.warn_of_invalid(row, name, &error),
             (Effect::Warning(reason), _) => self.ignore(name, reason),
             (Effect::Error(remedy), _) => return Err(ValueError::AgentOnly { remedy }),
         }

@@ -450,3 +450,10 @@ fn available_codecs_depend_on_build_features() {
     let names: Vec<_> = built.iter().map(ToString::to_string).collect();
     assert_eq!(env(&[("SERF_GOSSIP_CHECKSUMS", &names.join(","))]).unwrap().gossip.checksums, built);
 }
+
+#[test]
+fn mistyped_ban_of_remote_maintenance_takes_effect() {
+    let settings = Settings::new().json(r#"{"disable_remote_maintenance": "ture"}"#).unwrap();
+    assert!(settings.warnings()[0].contains("is taken as true"));
+    assert!(settings.config().unwrap().disable_remote_maintenance);
+}

@@ -109,6 +109,16 @@ impl Settings {
     /// Adds a value for an [`Effect::Shared`], or warns that it is invalid.
     pub(super) fn add_or_warn(&mut self, row: &Row, place: &str, value: Value) {
         if let Err(reason) = self.add(row, place, value) {
+            self.warn_of_invalid(row, place, &reason);
+        }
+    }
+
+    pub(super) fn warn_of_invalid(&mut self, row: &Row, place: &str, reason: &ValueError) {
+        // A typo must not open what the operator meant to close.
+        if row.key == "disable_remote_maintenance" {
+            self.insert(row.key, place.to_owned(), true.into());
+            self.warn(place, format!("is taken as true: it {reason}"));
+        } else {
             self.warn(place, format!("is ignored: it {reason}"));
         }
     }

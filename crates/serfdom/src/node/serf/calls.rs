@@ -117,7 +117,11 @@ impl CallServer {
         authorize_call(serf, call, Some(Right::Maintain))
             .map_err(|error| MaintenanceError::new(ErrorKind::Disabled, error))?;
         if self.is_maintenance_disabled {
-            return Err(maintenance::disabled(serf.name()));
+            let message = format!(
+                "the member '{}' is an embedded node with the setting 'disable_remote_maintenance', so only its program can change it",
+                logged_name(serf.name().as_bytes())
+            );
+            return Err(MaintenanceError::new(ErrorKind::Disabled, message));
         }
         Ok(logged_name(call.from.as_bytes()))
     }
