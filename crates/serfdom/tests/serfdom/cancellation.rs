@@ -15,14 +15,14 @@ use tokio::time::{sleep, timeout};
 use crate::virtual_time::{address, cluster, config, start, status};
 use crate::{LIMIT, changed, until, within};
 
-type Call<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
+pub(crate) type Call<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-fn call<'a>(future: impl Future + 'a) -> Call<'a> {
+pub(crate) fn call<'a>(future: impl Future + 'a) -> Call<'a> {
     Box::pin(async { drop(future.await) })
 }
 
 /// Drops a future when it waits for the `nth` time. Returns false if it has completed before.
-async fn drop_at_wait(nth: usize, mut future: Call<'_>) -> bool {
+pub(crate) async fn drop_at_wait(nth: usize, mut future: Call<'_>) -> bool {
     let mut waits = 0;
     within(poll_fn(|cx| {
         if future.as_mut().poll(cx).is_ready() {
@@ -70,8 +70,6 @@ const CASES: &[Case] = &[
         |a| call(a.ping(Peer { addr: address(2).into(), name: None })),
         |a, _| a.live_members().len() == 2,
     ),
-    ("force_leave", |a| call(a.force_leave("gone")), |a, _| a.live_members().len() == 2),
-    ("prune", |a| call(a.force_leave_and_prune("gone")), |a, _| a.live_members().len() == 2),
     ("put", |a| call(a.values().put("new", "1")), |_, b| b.values().get("new").unwrap().is_some()),
     ("delete", |a| call(a.values().delete("old")), |_, b| b.values().get("old").unwrap().is_none()),
     (
@@ -142,6 +140,28 @@ async fn each_call_can_be_dropped_at_each_wait() {
                     .await
                     .expect("nothing of the dropped call is in the way");
             }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_force_leave_takes_effect_on_all_members() {
+    for expected in [Some(Status::Left), None] {
+        for nth in 1.. {
+            let [a, b, gone] = cluster(&Memory::new()).await;
+            gone.shutdown().await;
+            until(|| [&a, &b].map(|node| status(node, "n3")) == [Some(Status::Failed); 2]).await;
+
+            let removal = if expected.is_some() {
+                call(a.force_leave("n3"))
+            } else {
+                call(a.force_leave_and_prune("n3"))
+            };
+            if !drop_at_wait(nth, removal).await {
+                assert!(nth > 1);
+                break;
+            }
+            until(|| status(&b, "n3") == expected).await;
         }
     }
 }

@@ -12,6 +12,7 @@ use serfdom::trust::{
 use serfdom::{Config, Error, Event, Events, Failure, RequestError, Serf, UserEvent};
 use serfdom_testing::Directory;
 
+use crate::cancellation::{call, drop_at_wait};
 use crate::cluster::addr;
 use crate::virtual_time::{config, start};
 use crate::{LIMIT, changed, until, within};
@@ -347,4 +348,34 @@ async fn service_beyond_the_role_is_refused_at_the_call() {
     let _web = node.services().announce(Service::new("web", 80)).await.unwrap();
     let (watch, run_id) = (cluster.ops.services().watch("web"), node.local_member().unwrap().run_id());
     until(|| watch.latest().is_some_and(|all| all.len() == 1 && all[0].run_id == run_id)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_admin_call_leaves_all_members_with_the_same_records_and_can_be_repeated() {
+    for case in ["invite", "define_role", "revoke", "collect", "force_collect"] {
+        for nth in 1.. {
+            let cluster = Cluster::new().await;
+            let peer = cluster.join(cluster.invite(2).await).await;
+            let (trust, admin) = (cluster.ops.trust(), &cluster.admin);
+            let spare = trust.invite(admin, "n3", "web").await.unwrap();
+            let change = async || match case {
+                "invite" => trust.invite(admin, "n4", "web").await.map(drop),
+                "define_role" => trust.define_role(admin, &Role::new("db")).await.map(drop),
+                "revoke" => trust.revoke(admin, spare.invitation().id).await.map(drop),
+                "collect" => trust.collect(admin).await.map(drop),
+                _ => trust.force_collect(admin).await.map(drop),
+            };
+
+            let before = trust.records_digest();
+            if !drop_at_wait(nth, call(change())).await {
+                assert!(nth > 1, "{case} never waits");
+                break;
+            }
+            until(|| {
+                trust.records_digest() != before && trust.records_digest() == peer.trust().records_digest()
+            })
+            .await;
+            within(change()).await.expect(case);
+        }
+    }
 }
