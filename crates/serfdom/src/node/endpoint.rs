@@ -11,7 +11,7 @@ use crate::clock::Clock;
 use crate::config::MembershipConfig;
 use crate::node::error::StartError;
 use crate::node::join::JoinTargets;
-use crate::resolve::{Resolver, resolve_all};
+use crate::resolve::{Lookups, Resolver};
 use crate::runtime::sealed::Sealed;
 use crate::runtime::{self, Runtime};
 use crate::transport::{Sockets, advertise};
@@ -106,8 +106,11 @@ impl Endpoint {
     /// Resolves the addresses of a join. The default port is that of this node.
     pub(super) async fn resolve(&self, addresses: impl IntoIterator<Item: AsRef<str>>) -> JoinTargets {
         let texts = addresses.into_iter().map(|address| address.as_ref().to_owned()).collect();
-        let resolutions = resolve_all(texts, self.local_addr.port(), &self.resolver, &self.runtime).await;
-        JoinTargets::new(resolutions)
+        JoinTargets::new(self.look_up(texts).into_results().await)
+    }
+
+    pub(super) fn look_up(&self, texts: Vec<String>) -> Lookups {
+        Lookups::start(texts, self.local_addr.port(), &self.resolver, &self.runtime)
     }
 }
 

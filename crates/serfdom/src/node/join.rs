@@ -160,7 +160,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::resolve::{Resolver, SocketResolver, resolve_all};
+    use crate::resolve::{Lookups, Resolver, SocketResolver};
 
     fn refused(port: u16) -> (Address, ExchangeError) {
         (Address::new(&[127, 0, 0, 1], port), ExchangeError::ConnectionRefused("refused".to_owned()))
@@ -170,7 +170,9 @@ mod tests {
         let runtime = crate::runtime::current().unwrap();
         let resolver: Arc<dyn Resolver> = Arc::new(SocketResolver);
         JoinTargets::new(
-            resolve_all(texts.iter().map(|&text| text.to_owned()).collect(), 7946, &resolver, &runtime).await,
+            Lookups::start(texts.iter().map(|&text| text.to_owned()).collect(), 7946, &resolver, &runtime)
+                .into_results()
+                .await,
         )
     }
 

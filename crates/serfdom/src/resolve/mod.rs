@@ -4,7 +4,10 @@ mod address;
 mod system;
 
 use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use serfdom_proto::swim::{Address, Peer};
@@ -66,6 +69,7 @@ pub trait Resolver: fmt::Debug + Send + Sync + 'static {
 pub(crate) type Found = Result<Vec<Peer>, ResolveError>;
 
 /// An address as it was passed to a join, with the peers that it stands for.
+#[derive(Clone)]
 pub(crate) struct Resolution {
     pub(crate) text: String,
     pub(crate) found: Found,
@@ -110,40 +114,66 @@ impl ResolveError {
     }
 }
 
-/// Resolves all texts concurrently. The results are in the order of the texts.
-pub(crate) async fn resolve_all(
-    texts: Vec<String>,
-    port: u16,
-    resolver: &Arc<dyn Resolver>,
-    runtime: &Arc<dyn Runtime>,
-) -> Vec<Resolution> {
-    let permits = Arc::new(Semaphore::new(LOOKUPS_MAX));
-    let look_up = |text: &String| {
-        let (mut sender, found) = oneshot::channel();
-        let (text, permits) = (text.clone(), permits.clone());
-        let (resolver, task_runtime) = (resolver.clone(), runtime.clone());
-        runtime.spawn(Box::pin(async move {
-            let lookup = async {
-                let _permit = permits.acquire().await;
-                resolve(&text, port, &*resolver, &task_runtime).await
-            };
-            tokio::select! {
-                biased;
-                // The join was cancelled.
-                () = sender.closed() => {}
-                result = lookup => drop(sender.send(result)),
-            }
-        }));
-        found
-    };
-    let lookups: Vec<_> = texts.iter().map(look_up).collect();
-    let mut results = Vec::new();
-    for (text, found) in texts.into_iter().zip(lookups) {
-        // The task ends early if the runtime shuts down or the resolver panics.
-        let found = found.await.unwrap_or_else(|_| Err(ResolveError::lookup(&text, "interrupted")));
-        results.push(Resolution { text, found });
+/// Lookups that run at the same time, until this is dropped.
+pub(crate) struct Lookups {
+    /// In the order of the texts. A lookup that is still running counts as timed out.
+    pub(crate) results: Vec<Resolution>,
+    running: Vec<(usize, oneshot::Receiver<Found>)>,
+}
+
+impl Lookups {
+    pub(crate) fn start(
+        texts: Vec<String>,
+        port: u16,
+        resolver: &Arc<dyn Resolver>,
+        runtime: &Arc<dyn Runtime>,
+    ) -> Self {
+        let permits = Arc::new(Semaphore::new(LOOKUPS_MAX));
+        let mut lookups = Self { results: Vec::new(), running: Vec::new() };
+        for text in texts {
+            let (mut sender, found) = oneshot::channel();
+            lookups.running.push((lookups.results.len(), found));
+            lookups.results.push(Resolution {
+                found: Err(ResolveError::lookup(&text, "i/o timeout")),
+                text: text.clone(),
+            });
+
+            let (permits, resolver, task_runtime) = (permits.clone(), resolver.clone(), runtime.clone());
+            runtime.spawn(Box::pin(async move {
+                let lookup = async {
+                    let _permit = permits.acquire().await;
+                    resolve(&text, port, &*resolver, &task_runtime).await
+                };
+                tokio::select! {
+                    biased;
+                    // The join was cancelled.
+                    () = sender.closed() => {}
+                    result = lookup => drop(sender.send(result)),
+                }
+            }));
+        }
+        lookups
     }
-    results
+
+    /// Waits until all lookups have ended. If the future is dropped, `results` has those that have.
+    pub(crate) async fn finish(&mut self) {
+        poll_fn(|cx| {
+            self.running.retain_mut(|(at, lookup)| {
+                let Poll::Ready(result) = Pin::new(lookup).poll(cx) else { return true };
+                let Resolution { text, found } = &mut self.results[*at];
+                // The task ends early if the runtime shuts down or the resolver panics.
+                *found = result.unwrap_or_else(|_| Err(ResolveError::lookup(&*text, "interrupted")));
+                false
+            });
+            if self.running.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+
+    pub(crate) async fn into_results(mut self) -> Vec<Resolution> {
+        self.finish().await;
+        self.results
+    }
 }
 
 /// Resolves one text, within the limits.
@@ -172,7 +202,7 @@ mod tests {
 
     async fn all(texts: &[String], port: u16, resolver: impl Resolver) -> Vec<Result<Vec<String>, String>> {
         let (resolver, runtime): (Arc<dyn Resolver>, _) = (Arc::new(resolver), crate::runtime::current());
-        let results = resolve_all(texts.to_vec(), port, &resolver, &runtime.unwrap()).await;
+        let results = Lookups::start(texts.to_vec(), port, &resolver, &runtime.unwrap()).into_results().await;
         let addresses = |peers: Vec<Peer>| peers.iter().map(|p| p.addr.to_string()).collect();
         results
             .into_iter()
@@ -327,7 +357,7 @@ mod tests {
         let texts: Vec<String> = (0..40).map(|n| format!("x/host-{n}:80")).collect();
         let (endless, runtime) = (Endless::default(), Impatient(crate::runtime::current().unwrap()));
         let resolver: Arc<dyn Resolver> = Arc::new(endless.clone());
-        let results = resolve_all(texts, 1, &resolver, &(Arc::new(runtime) as _)).await;
+        let results = Lookups::start(texts, 1, &resolver, &(Arc::new(runtime) as _)).into_results().await;
         for (at, result) in results.into_iter().enumerate() {
             assert_eq!(result.found, Err(ResolveError::lookup(format!("host-{at}"), "i/o timeout")));
         }

@@ -123,3 +123,37 @@ async fn membership_joins_a_seed_that_starts_late_and_again_after_its_leave() {
         seed.shutdown().await;
     }
 }
+
+/// Resolves `HOST@SECONDS` to the address of that host after that time.
+#[derive(Debug)]
+struct SlowResolver;
+
+impl Resolver for SlowResolver {
+    fn resolve(&self, text: &str, _: u16, _: &Arc<dyn Runtime>) -> Boxed<Result<Vec<Peer>, ResolveError>> {
+        let (host, seconds) = text.split_once('@').unwrap();
+        let peer = Peer { addr: address(host.parse().unwrap()).into(), name: None };
+        let delay = sleep(Duration::from_secs(seconds.parse().unwrap()));
+        Box::pin(async {
+            delay.await;
+            Ok(vec![peer])
+        })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_lookup_delays_the_start_only_if_no_other_seed_answers() {
+    // The second seed is a live node, the joining node itself, a closed port and a silent host.
+    for (second, seconds) in [("2@0", 0), ("3@0", 3), ("4@0", 3), ("5@0", 3)] {
+        let network = Memory::new();
+        network.isolate(address(5));
+        let _seeds = (start(config(&network, 1)).await, start(config(&network, 2)).await);
+        let mut joining = config(&network, 3);
+        joining.resolver = Arc::new(SlowResolver);
+        joining.join.start = vec!["1@3".into(), second.into()];
+
+        let began = tokio::time::Instant::now();
+        let node = start(joining).await;
+        assert_eq!((began.elapsed().as_secs(), node.members().len()), (seconds, 2), "{second}");
+        crate::until(|| status(&node, "n1") == Some(Status::Alive)).await;
+    }
+}

@@ -12,6 +12,7 @@ use crate::node::auto_join::progress::{JoinProgress, Reporter};
 use crate::node::endpoint::Endpoint;
 use crate::node::error::Error;
 use crate::node::join::{JoinTargets, Joined};
+use crate::resolve::Lookups;
 use crate::runtime::timeout;
 
 /// Seeds in one network all answer within this time. The node calls slower ones in the background.
@@ -84,7 +85,34 @@ impl JoiningNode {
 
     /// Resolves the addresses anew, and joins them once.
     pub(super) async fn join(&self, addresses: &[String]) -> Result<Joined, Error> {
-        let targets = self.endpoint.resolve(addresses).await;
+        let mut lookups = self.endpoint.look_up(addresses.to_vec());
+        if !self.awaits_all_seeds
+            && let Some(joined) = self.join_early(&mut lookups).await
+        {
+            return Ok(joined);
+        }
+        self.attempt(JoinTargets::new(lookups.into_results().await)).await
+    }
+
+    /// While a lookup is slow, joins the seeds that are known by now. `None` unless another node answers before the
+    /// last lookup ends.
+    async fn join_early(&self, lookups: &mut Lookups) -> Option<Joined> {
+        let has_ended = timeout(&**self.endpoint.runtime(), PATIENCE, lookups.finish()).await.is_some();
+        if has_ended || lookups.results.iter().all(|result| result.found.is_err()) {
+            return None;
+        }
+
+        let attempt = self.attempt(JoinTargets::new(lookups.results.clone()));
+        let joined = tokio::select! {
+            biased;
+            result = attempt => result.ok()?,
+            () = lookups.finish() => return None,
+        };
+        let own = self.endpoint.advertise_addr();
+        joined.contacted.iter().any(|address| !address.same_socket(own)).then_some(joined)
+    }
+
+    async fn attempt(&self, targets: JoinTargets) -> Result<Joined, Error> {
         let mut attempt = self.joiner.attempt(targets);
         if self.awaits_all_seeds {
             return attempt.await;
