@@ -11,6 +11,7 @@
 
 // The layers, from the lowest. A module imports only from those before it.
 pub mod model;
+pub mod problems;
 pub mod telemetry;
 
 pub mod history;

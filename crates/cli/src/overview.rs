@@ -11,6 +11,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
             ("demo", "Try out a small cluster on this computer"),
             ("agent", "Run the agent, which makes this machine a member"),
             ("join", "Join an existing cluster"),
+            ("reload", "Apply changes to the configuration files"),
             ("restart", "Restart one agent or all of them, without an outage"),
             ("leave", "Leave the cluster and stop the agent"),
             ("force-leave", "Mark a failed member as gone for good"),

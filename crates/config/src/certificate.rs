@@ -1,12 +1,17 @@
 //! Reads the certificate and the key of the HTTP listeners.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{Error, ServerConfig};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{Error, RootCertStore, ServerConfig};
 use serfdom_support::files;
 use serfdom_support::files::FileError;
 
@@ -18,9 +23,34 @@ pub(crate) const KEY_FILE: &str = "tls_key_file";
 /// The first byte of a certificate, a key or a PKCS#12 archive in binary form.
 const DER_SEQUENCE: u8 = 0x30;
 
+/// A chain and its key, as their files once had them.
+#[derive(Clone, Debug)]
+pub struct Certificate {
+    pub server: Arc<ServerConfig>,
+    pub path: PathBuf,
+    key_path: PathBuf,
+    digest: u64,
+    /// The validity of the first certificate, in seconds since 1970.
+    pub not_before: u64,
+    pub not_after: u64,
+}
+
+impl Certificate {
+    /// Reads the files again. `None` if their content is the same.
+    pub fn renewed(&self) -> Result<Option<Self>, CertificateError> {
+        // A pipe, such as that of `<(…)` in a shell, can be read only once.
+        if [&self.path, &self.key_path].iter().any(|path| path.metadata().is_ok_and(|file| !file.is_file())) {
+            return Ok(None);
+        }
+
+        let now = digest(&PemFile::read(CERT_FILE, &self.path)?, &PemFile::read(KEY_FILE, &self.key_path)?);
+        if now == self.digest { Ok(None) } else { load(&self.path, &self.key_path).map(Some) }
+    }
+}
+
 /// Why the files cannot be used. No message has any of their content.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CertificateError {
+pub enum CertificateError {
     #[error("{source}")]
     Read { setting: &'static str, source: FileError },
     #[error("{} is binary (DER or PKCS#12), not PEM", .path.display())]
@@ -57,7 +87,7 @@ impl CertificateError {
         }
     }
 
-    pub(crate) fn remedy(&self) -> &'static str {
+    pub fn remedy(&self) -> &'static str {
         match self {
             Self::Read { .. } => "set a PEM file that the agent's user can read",
             Self::Binary { .. } => {
@@ -80,7 +110,7 @@ impl CertificateError {
 }
 
 /// Reads a chain of certificates and the key of its first one. Both paths may name the same file.
-pub(crate) fn load(cert_path: &Path, key_path: &Path) -> Result<Arc<ServerConfig>, CertificateError> {
+pub(crate) fn load(cert_path: &Path, key_path: &Path) -> Result<Certificate, CertificateError> {
     let cert_file = PemFile::read(CERT_FILE, cert_path)?;
     let key_file = PemFile::read(KEY_FILE, key_path)?;
 
@@ -91,6 +121,7 @@ pub(crate) fn load(cert_path: &Path, key_path: &Path) -> Result<Arc<ServerConfig
     // The key is first: in a file with both, the headers of an encrypted key also fail the parsing of the chain.
     let key = key_file.key()?;
     let chain = cert_file.chain()?;
+    let [not_before, not_after] = [0, u64::MAX].map(|time| nearest_valid_time(&chain[0], time));
 
     let config = server_config(chain, key).map_err(|error| match error {
         Error::InconsistentKeys(_) => {
@@ -99,7 +130,33 @@ pub(crate) fn load(cert_path: &Path, key_path: &Path) -> Result<Arc<ServerConfig
         Error::InvalidCertificate(_) => CertificateError::InvalidCertificate(cert_path.to_owned()),
         _ => CertificateError::UnsupportedKey(key_path.to_owned()),
     })?;
-    Ok(Arc::new(config))
+    Ok(Certificate {
+        server: Arc::new(config),
+        path: cert_path.to_owned(),
+        key_path: key_path.to_owned(),
+        digest: digest(&cert_file, &key_file),
+        not_before,
+        not_after,
+    })
+}
+
+fn digest(cert_file: &PemFile<'_>, key_file: &PemFile<'_>) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((&cert_file.text, &key_file.text))
+}
+
+/// rustls reveals the dates of a certificate only in its errors, which saves us a second parser for X.509.
+/// It is 0 for a certificate that is never valid.
+fn nearest_valid_time(certificate: &CertificateDer<'_>, seconds: u64) -> u64 {
+    let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+    let verified = ParsedCertificate::try_from(certificate).and_then(|parsed| {
+        verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], time, &[])
+    });
+    match verified {
+        Err(Error::InvalidCertificate(
+            ExpiredContext { not_after: date, .. } | NotValidYetContext { not_before: date, .. },
+        )) => date.as_secs(),
+        _ => 0,
+    }
 }
 
 /// It offers no ALPN, so every client falls back to HTTP/1.

@@ -2,14 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use rustls::ServerConfig;
 use serfdom_discovery::check::Check;
 use serfdom_discovery::definition::Definition;
 use serfdom_discovery::locality::Locality;
 use serfdom_templates::Template;
 
+use crate::certificate::Certificate;
 use crate::handlers::EventHandlers;
 use crate::profile::Profile;
 use crate::settings::Settings;
@@ -60,7 +59,7 @@ pub struct Config {
     /// The certificate of both HTTP listeners. `None`: they serve plain HTTP.
     #[debug(skip)]
     #[doc(hidden)]
-    pub tls: Option<Arc<ServerConfig>>,
+    pub tls: Option<Certificate>,
     #[doc(hidden)]
     pub locality: Locality,
     /// Whether the agent rejects the drains and restarts that other members request.
@@ -75,6 +74,10 @@ pub struct Config {
     #[debug(skip)]
     #[doc(hidden)]
     pub tokens: Vec<Token>,
+    /// The warnings about these settings, for the list of problems.
+    #[debug(skip)]
+    #[doc(hidden)]
+    pub warnings: Vec<String>,
     /// The values of all keys with their sources, for `-check-config` and for the comparison of a reload.
     #[debug(skip)]
     pub(crate) values: Values,

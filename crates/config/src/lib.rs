@@ -10,7 +10,8 @@
 )]
 
 pub mod address;
-mod certificate;
+pub mod certificate;
+pub mod changes;
 mod collector;
 pub mod consul;
 mod diagnostic;

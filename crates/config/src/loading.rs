@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::address::HostNames;
+use crate::certificate::CERT_FILE;
 use crate::diagnostic::{Diagnostic, Kind};
 use crate::evaluated::Config;
 use crate::profile::Profile;
@@ -33,8 +34,13 @@ pub struct Loaded {
 /// ```
 pub fn load(sources: &Sources, names: HostNames) -> Loaded {
     let mut collector = read::all(sources);
-    let config = evaluate::agent(&mut collector, sources, names);
-    Loaded { config, diagnostics: collector.into_diagnostics() }
+    let mut config = evaluate::agent(&mut collector, sources, names);
+    let diagnostics = collector.into_diagnostics();
+
+    // The agent watches its certificate, and knows better when that is renewed.
+    let warnings = diagnostics.iter().filter(|it| it.kind == Kind::Warning && it.key != CERT_FILE);
+    config.warnings = warnings.map(|warning| warning.to_string().replacen("warning: ", "", 1)).collect();
+    Loaded { config, diagnostics }
 }
 
 /// Returns the profile and the settings of the node for a simulation. The configuration may be for another

@@ -1,16 +1,15 @@
 //! Compares the configuration of a running agent with a new one, and plans the changes.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use log::Level;
-use rustls::ServerConfig;
 use serfdom::{Tags, settings_table as table};
 use serfdom_discovery::check::Check;
 use serfdom_discovery::definition::Definition;
 use serfdom_discovery::locality::Locality;
 use serfdom_templates::Template;
 
+use crate::certificate::Certificate;
 use crate::diagnostic::{Diagnostic, Fault, Kind};
 use crate::evaluated::Config;
 use crate::handlers::EventHandlers;
@@ -35,8 +34,9 @@ pub struct Plan {
     pub locality: Locality,
     pub signals: SignalSettings,
     /// The certificate that the files have now. `None`: the HTTP listeners serve plain HTTP.
-    pub tls: Option<Arc<ServerConfig>>,
+    pub tls: Option<Certificate>,
     pub disable_remote_maintenance: bool,
+    pub warnings: Vec<String>,
     /// The keys that differ from the start, but that a running agent does not change.
     pub restart_for: Vec<String>,
     /// Errors about settings that the agent keeps as they are, such as a keyring file that was deleted.
@@ -94,6 +94,7 @@ pub fn plan(started: &Config, loaded: Loaded) -> Result<Plan, Diagnostic> {
         locality: config.locality,
         signals,
         tls: config.tls,
+        warnings: config.warnings,
         disable_remote_maintenance: config.disable_remote_maintenance,
         restart_for,
         next_start_errors,

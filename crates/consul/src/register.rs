@@ -154,10 +154,15 @@ fn is_enabled(cx: &Context) -> ApiResult<bool> {
 // Reload
 
 async fn reload(cx: Context) -> ApiResult<()> {
-    cx.access().run::<Reload>(()).await.map_err(|failure| match failure {
+    let report = cx.access().run::<Reload>(None).await.map_err(|failure| match failure {
         Failure::Reload(ReloadFailure::Unsupported) => not_implemented(failure.to_string()),
         other => failed(other),
-    })
+    })?;
+    if report.is_some_and(|report| report.errors.is_empty()) {
+        Ok(())
+    } else {
+        Err(failed(ReloadFailure::Invalid.into()))
+    }
 }
 
 // Bodies and errors

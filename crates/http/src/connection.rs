@@ -150,7 +150,7 @@ pub struct Client {
 pub(crate) type Context = Extension<Arc<Client>>;
 
 impl Client {
-    pub fn core(&self) -> &Core {
+    pub fn core(&self) -> &Arc<Core> {
         &self.api.core
     }
 

@@ -97,6 +97,8 @@ impl BoundListener {
     }
 }
 
+pub type TlsSetter = Arc<dyn Fn(Option<Arc<ServerConfig>>) + Send + Sync>;
+
 /// The running server. Dropping it closes the listener and all connections.
 pub struct HttpServer {
     api: Arc<Api>,
@@ -130,9 +132,10 @@ impl HttpServer {
         Self { api: api.clone(), server: Server::start(api, listener) }
     }
 
-    /// Sets the certificate for new connections. With `None`, they use plain HTTP.
-    pub fn set_tls(&self, config: Option<Arc<ServerConfig>>) {
-        self.api.tls.replace(config);
+    /// Returns a function that sets the certificate for new connections. With `None`, they use plain HTTP.
+    pub fn tls_setter(&self) -> TlsSetter {
+        let api = self.api.clone();
+        Arc::new(move |config| api.tls.replace(config))
     }
 
     /// Closes the listener, and waits for responses in progress. Streams end only with the node.

@@ -9,7 +9,7 @@ use crate::TemplateError;
 
 /// How long the report of a client counts. It outlasts the connection, because a service manager starts `serf render`
 /// again and again if its template is invalid.
-const REPORT_LIFETIME: Duration = Duration::from_secs(15);
+pub const REPORT_LIFETIME: Duration = Duration::from_secs(15);
 /// Maximum number of failures that the clients with one token can report.
 const REPORTS_MAX: usize = 100;
 /// Maximum length of a path and of an error, in bytes.

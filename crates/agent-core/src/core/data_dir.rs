@@ -63,12 +63,12 @@ pub fn check_data_dir(loaded: &mut Loaded) {
 }
 
 /// The current faults of the directory, each with its path and a remedy. It blocks while it reads files.
-pub(super) fn problems(serf: &Serf, directory: &Path) -> Vec<String> {
+pub(super) fn problems(serf: &Serf, directory: Option<&Path>) -> Vec<String> {
     // These include the files that the agent has kept aside.
     let mut problems = serf.data_dir_problems();
 
     // The start could not move the file, or the damage is new.
-    if let Err(error) = check_services(directory) {
+    if let Some(Err(error)) = directory.map(check_services) {
         problems.push(format!("{error}; repair the disk, and register the services again"));
     }
     problems

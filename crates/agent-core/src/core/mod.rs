@@ -19,6 +19,7 @@ pub(crate) mod maintenance;
 pub mod member_filter;
 mod metrics;
 pub mod peers;
+mod problems;
 pub mod queries;
 pub mod readiness;
 pub mod reload;
@@ -47,7 +48,6 @@ use serfdom_support::text::{logged_name, logged_payload, lossy};
 use serfdom_templates::Template;
 use serfdom_templates::failures::Failures;
 use tokio::sync::{Mutex, watch};
-use tokio::task::spawn_blocking;
 
 use self::availability::LocalAvailability;
 use self::catalog::LiveCatalog;
@@ -58,6 +58,7 @@ use self::keys::{KeyCommand, KeyError, KeyOutcome};
 use self::leave::ValueHandOver;
 use self::local::handle::LocalNode;
 use self::member_filter::{Filter, FilterMatcher, MatchError};
+use self::problems::own::SoundDisk;
 use self::queries::ClientQuery;
 use self::queries::results::Results;
 use self::reload::Reloads;
@@ -66,7 +67,7 @@ use self::restart::Restarts;
 use self::tokens::Tokens;
 use self::values::ValueStore;
 use crate::doctor;
-use crate::doctor::{Doctor, Observations};
+use crate::doctor::Doctor;
 use crate::history::{CheckErrors, History, ServiceAction, UnknownMember};
 use crate::telemetry::Telemetry;
 
@@ -96,6 +97,8 @@ pub struct Core {
     /// The lock limits the rate at which tokens cause pings.
     job_turn: Mutex<()>,
     data_dir: Option<PathBuf>,
+    /// `None` if the node has no files.
+    sound_disk: Option<SoundDisk>,
     hand_over: ValueHandOver,
     is_stop_requested: watch::Sender<bool>,
     is_remote_maintenance_disabled: watch::Sender<bool>,
@@ -158,6 +161,8 @@ impl Core {
             doctor: Mutex::new(Doctor::new(config, retry_join)),
             job_turn: Mutex::default(),
             data_dir: config.node.data_dir.clone(),
+            sound_disk: (config.node.data_dir.is_some() || config.node.snapshot_path.is_some())
+                .then(SoundDisk::default),
             hand_over: ValueHandOver::default(),
             is_stop_requested: watch::Sender::new(false),
             is_remote_maintenance_disabled: watch::Sender::new(config.disable_remote_maintenance),
@@ -214,18 +219,8 @@ impl Core {
     pub(crate) async fn diagnose(&self, address: &str) -> DoctorResponse {
         let doctor = self.doctor.lock().await;
 
-        let mut disk_problems = None;
-        if let Some(directory) = self.data_dir.clone() {
-            let serf = self.serf.clone();
-            disk_problems = spawn_blocking(move || data_dir::problems(&serf, &directory)).await.ok();
-        }
-
-        let locality = self.catalog.locality();
-        let observations = Observations {
-            disk_problems,
-            flapping: self.history.flapping_members(),
-            templates: self.template_failures.list(),
-        };
+        self.examine_disk(true).await;
+        let (locality, observations) = (self.catalog.locality(), self.observations());
 
         // Boxed, because each caller would otherwise reserve the memory for all probes.
         Box::pin(doctor::examine(&doctor, &self.serf, &self.telemetry, &locality, address, observations))

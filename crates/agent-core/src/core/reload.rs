@@ -2,16 +2,17 @@
 
 use std::sync::OnceLock;
 
+use serfdom_client::remote::reload::ReloadReport;
 use tokio::sync::{mpsc, oneshot};
 
 /// Receives the result of a reload.
-pub type Request = oneshot::Sender<Result<(), ReloadFailure>>;
+pub type Request = oneshot::Sender<ReloadReport>;
 
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub enum ReloadFailure {
     #[error("this agent is embedded in another program, so reload it through that program")]
     Unsupported,
-    /// It omits the error, which may quote a file that the client cannot read.
+    /// For Consul's clients. It omits the error, which may quote a file that the client cannot read.
     #[error("the configuration has an error; see the agent's output, or run 'serf agent -check-config'")]
     Invalid,
     #[error("the agent is shutting down")]
@@ -33,11 +34,11 @@ impl Reloads {
     }
 
     /// Returns when the agent has applied the files as they are now.
-    pub(crate) async fn request(&self) -> Result<(), ReloadFailure> {
+    pub(crate) async fn request(&self) -> Result<ReloadReport, ReloadFailure> {
         let requests = self.requests.get().ok_or(ReloadFailure::Unsupported)?;
 
         let (request, result) = oneshot::channel();
         let _ = requests.send(request).await;
-        result.await.unwrap_or(Err(ReloadFailure::ShuttingDown))
+        result.await.map_err(|_| ReloadFailure::ShuttingDown)
     }
 }

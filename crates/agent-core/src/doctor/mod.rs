@@ -1,11 +1,11 @@
 //! `serf doctor`: probes peers, and names the faults that keep nodes from forming a cluster. A running agent uses its
 //! current keys and members. [`examine_without_agent`] uses a configuration, for an agent that does not start.
 
-mod fault;
+pub(crate) mod known;
 mod probe;
 mod sites;
 mod sources;
-mod templates;
+pub(crate) mod templates;
 mod trust;
 mod values;
 
@@ -19,25 +19,24 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serfdom::proto::trees::CollectTree;
 use serfdom::transport::advertise::interfaces;
-use serfdom::{Address, Name, Peer, Serf, Status};
+use serfdom::{Address, Peer, Serf, Status};
 use serfdom_client::message::{DoctorResponse, Finding};
+use serfdom_client::remote::problems::{Problem, Severity};
 use serfdom_config::address::resolve;
 use serfdom_config::seeds::JoinList;
 use serfdom_config::{Config, HostNames};
 use serfdom_discovery::locality::Locality;
 use serfdom_proto::wire::Malformed::{EncryptionNotConfigured, EncryptionRequired, NoMatchingKey};
 use serfdom_support::text::logged_name;
-use serfdom_templates::failures::Failure;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
-use self::fault::Fault;
+use self::known::Observations;
 use self::probe::TcpFailure::{Closed, Connect, Silent, Unreadable};
 use self::probe::{Prober, TcpFailure};
 use self::sites::SiteReport;
-use crate::history::FLAP_WINDOW;
+use crate::problems::Fault;
 use crate::telemetry::Telemetry;
-use crate::telemetry::incidents::Incident;
 
 /// Maximum number of live members, of failed members and of addresses in one run. All are probed at the same time.
 const PEERS_MAX: usize = 32;
@@ -97,15 +96,6 @@ pub async fn examine_without_agent(config: &Config, address: &str) -> DoctorResp
     doctor.examine(address).await
 }
 
-/// The faults that other parts of the agent have recorded.
-pub(crate) struct Observations {
-    /// `None` without a data directory.
-    pub(crate) disk_problems: Option<Vec<String>>,
-    /// Each member with its number of outages.
-    pub(crate) flapping: Vec<(Name, usize)>,
-    pub(crate) templates: Vec<Failure>,
-}
-
 /// Examines one address, or the members if it is empty. Also reports faults of the local node, the values and the sites.
 pub(crate) async fn examine(
     configured: &Doctor,
@@ -115,7 +105,6 @@ pub(crate) async fn examine(
     address: &str,
     observations: Observations,
 ) -> DoctorResponse {
-    let Observations { disk_problems, flapping, templates } = observations;
     let members = serf.members();
     let [live, failed] = [Status::Alive, Status::Failed].map(|status| {
         let members = members.iter().filter(|member| member.status == status);
@@ -132,14 +121,9 @@ pub(crate) async fn examine(
     doctor.prober.gossip.keys = serf.keys().local();
     doctor.set_members(live);
     let mut report = doctor.examine(address).await;
-    let stats = serf.stats();
-    let mut faults: Vec<Fault> = telemetry.incidents(&stats).into_iter().map(fault_of).collect();
-    faults.retain(|fault| stats.gauges.disputed_names > 0 || !matches!(fault, Fault::NameClaimed { .. }));
-    if stats.gauges.cut_off {
-        faults.push(Fault::CutOff { members: serf.silent_members().len() });
-    }
+    let mut faults = known::of_node(serf, telemetry, &observations);
     // Any fault of a peer explains it better.
-    if stats.gauges.awaits_state
+    if serf.stats().gauges.awaits_state
         && address.is_empty()
         && report.findings.is_empty()
         && !doctor.members.is_empty()
@@ -148,29 +132,23 @@ pub(crate) async fn examine(
     }
 
     faults.extend(sites.faults);
-    report.findings.extend(sites.findings);
+    report.findings.extend(sites.findings.iter().map(Problem::finding));
 
     if address.is_empty() {
         faults.extend(values::unconfirmed(serf).await);
     }
-    let status = serf.values().status();
-    faults.extend(values::of_store(&status));
 
-    // With a data directory, the deletion of the file with the values ends this finding.
-    if status.dropped > 0 && disk_problems.as_ref().is_none_or(|problems| !problems.is_empty()) {
-        faults.push(Fault::ValuesDropped { count: status.dropped });
-    }
-    faults.extend(disk_problems.into_iter().flatten().map(|problem| Fault::DataDir { problem }));
-    if address.is_empty() {
-        faults.extend(templates.into_iter().map(templates::fault_of));
-    }
+    // Released scripts take each finding for a failure. And the probes explain a failed join better.
+    let is_finding = |fault: &Fault| match fault {
+        Fault::DataDir { .. } => true,
+        Fault::JoinFailing { .. } => false,
+        _ => address.is_empty() && fault.severity() == Severity::Error,
+    };
+    faults.extend(observations.reported.into_iter().filter(is_finding));
 
-    let (own, of_members) = trust::examine(serf, &members);
+    let (own, of_members) = known::of_cluster(serf, &members, observations.flapping);
     faults.extend(own);
-
-    let minutes = FLAP_WINDOW.as_secs() / 60;
-    let flaps = flapping.iter().map(|(name, outages)| (name, Fault::Flapping { outages: *outages, minutes }));
-    for (name, fault) in values::of_members(&status).chain(of_members).chain(flaps) {
+    for (name, fault) in of_members {
         let Some(member) = serf.member(name.clone()) else { continue };
         let place = member.addr.to_string();
         if address.is_empty() || address == place || address.as_bytes() == name.as_bytes() {
@@ -181,14 +159,6 @@ pub(crate) async fn examine(
     let Node { name, address } = &doctor.local;
     report.findings.splice(0..0, faults.iter().map(|fault| fault.finding(name, address)));
     report
-}
-
-fn fault_of(incident: Incident) -> Fault {
-    match incident {
-        Incident::ClockJumped { ago, seconds } => Fault::ClockJumped { ago, seconds },
-        Incident::Stalled { ago } => Fault::Stalled { ago },
-        Incident::NameClaimed { ago } => Fault::NameClaimed { ago },
-    }
 }
 
 /// Chooses at most [`PEERS_MAX`] nodes at random, so that repeated runs cover a large cluster.

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serfdom::proto::serf::is_site_name;
 use serfdom::{Member, Status};
-use serfdom_client::message::Finding;
+use serfdom_client::remote::problems::Problem;
 use serfdom_discovery::locality::{Locality, SITE_TAG};
 use serfdom_support::text::{logged_name, quote};
 
 use super::PEERS_MAX;
-use super::fault::Fault;
+use crate::problems::Fault;
 
 /// What the member list shows about the sites. It is empty for an agent without a site.
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub(super) struct SiteReport {
     /// The lost sites and the unknown failover sites, as faults of the local node.
     pub(super) faults: Vec<Fault>,
     /// At most [`PEERS_MAX`] live members without a valid site.
-    pub(super) findings: Vec<Finding>,
+    pub(super) findings: Vec<Problem>,
     /// The names of the live and failed members of lost sites.
     pub(super) lost_members: BTreeSet<Vec<u8>>,
 }
@@ -32,7 +32,7 @@ impl SiteReport {
             match site_of(member, own) {
                 Ok(site) => by_site.entry(site).or_default().push(member),
                 Err(fault) if member.status == Status::Alive && report.findings.len() < PEERS_MAX => {
-                    report.findings.push(fault.finding(member.name.as_bytes(), &member.addr));
+                    report.findings.push(fault.problem(member.name.as_bytes(), &member.addr));
                 }
                 Err(_) => {}
             }
@@ -105,8 +105,8 @@ mod tests {
         let findings = report(Some("ams"), &[], &members, &[]).findings;
 
         assert_eq!(findings.len(), PEERS_MAX);
-        assert!(findings[0].problem.to_string().starts_with("Its tag site=\"eu.west\" is not"));
-        assert_eq!([findings[1].node.to_string(), findings[1].code.to_string()], ["d", "no-site"]);
+        assert!(findings[0].problem.starts_with("Its tag site=\"eu.west\" is not"));
+        assert_eq!([&findings[1].node, &findings[1].code], ["d", "no-site"]);
     }
 
     #[test]

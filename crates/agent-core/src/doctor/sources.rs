@@ -7,7 +7,7 @@ use serfdom::SeedSource;
 use serfdom_client::message::Finding;
 use serfdom_config::seeds::{JoinList, Source};
 
-use super::fault::Fault;
+use crate::problems::Fault;
 
 /// How long the failure of a command is reported on a node with peers. Such a node seldom runs it again.
 const REPORTED_FOR: Duration = Duration::from_secs(5 * 60);

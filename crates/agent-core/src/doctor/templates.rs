@@ -3,9 +3,9 @@
 use serfdom_templates::WRITE_REMEDY;
 use serfdom_templates::failures::{Failure, Renderer, Step};
 
-use super::fault::Fault;
+use crate::problems::Fault;
 
-pub(super) fn fault_of(failure: Failure) -> Fault {
+pub(crate) fn fault_of(failure: Failure) -> Fault {
     let Failure { renderer, file, step, error, .. } = failure;
 
     let remedy = match step {

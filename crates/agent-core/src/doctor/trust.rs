@@ -8,8 +8,8 @@ use serfdom_discovery::service::announcement::{AnnouncedState, Problem};
 use serfdom_discovery::service::shell_word;
 use serfdom_support::text::{list, logged_name};
 
-use super::fault::Fault;
 use crate::model::trust::{is_finished, key_fingerprints};
+use crate::problems::Fault;
 
 /// An older refusal is no finding.
 const REFUSAL_AGE_MAX: Duration = Duration::from_secs(5 * 60);

@@ -8,7 +8,7 @@ use serfdom::{Name, Serf};
 use serfdom_support::confirmation::{Unconfirmed, describe_awaited};
 use serfdom_support::text::logged_name;
 
-use super::fault::Fault;
+use crate::problems::Fault;
 
 /// From this share of a quota of live values on, the doctor reports it.
 const FULL_PERCENT: usize = 80;
@@ -61,19 +61,23 @@ pub(super) fn of_store(status: &Status) -> Vec<Fault> {
     faults
 }
 
-/// The fault of a node that waits for the values of its cluster.
+/// Like [`unconfirmed_now`], but gives a node that is catching up the time to do so.
 pub(super) async fn unconfirmed(serf: &Serf) -> Option<Fault> {
+    if Unconfirmed::of(serf).is_some() {
+        serf.wait_for_readiness(Readiness::HasState).await;
+    }
+    unconfirmed_now(serf)
+}
+
+/// The fault of a node that waits for the values of its cluster.
+pub(super) fn unconfirmed_now(serf: &Serf) -> Option<Fault> {
     let status = serf.values().status();
     if status.is_possibly_stale && !status.is_apart {
         return Some(Fault::PossiblyStale { awaited: describe_awaited(&status.awaited) });
     }
 
-    Unconfirmed::of(serf)?;
-    let phase = serf.wait_for_readiness(Readiness::HasState).await;
-
     // Without values and without a silent member, the findings about the join or the network name the cause.
-    let status = serf.values().status();
-    let has_other_cause = phase < Readiness::HasMembers || status.awaited.is_empty();
+    let has_other_cause = serf.readiness() < Readiness::HasMembers || status.awaited.is_empty();
     if status.is_apart || (has_other_cause && !status.is_readable) {
         return None;
     }

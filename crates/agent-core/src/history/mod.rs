@@ -84,6 +84,7 @@ struct State {
     /// The stalled time of the node for which there are entries.
     stalled: Duration,
     token_requests: TokenRequests,
+    write_failure: Option<String>,
 }
 
 /// The agent has neither a member nor an entry with this name.
@@ -360,6 +361,13 @@ impl History {
         flaps::flapping(&self.select(&|entry| topics.contains(&entry.topic)), SystemTime::now())
     }
 
+    /// The services that members had when they left, each in lower case and with its member. The latest is first.
+    pub(crate) fn departed_services(&self) -> Vec<(String, Name)> {
+        Vec::new() // TODO(timeline)
+    }
+
+    pub(crate) fn record_reload(&self, _changed: &[String], _is_rejected: bool) {} // TODO(timeline)
+
     /// Copies of some entries, the oldest first.
     fn select(&self, is_wanted: &dyn Fn(&&Entry) -> bool) -> Vec<Entry> {
         let mut entries: Vec<Entry> = self.state().queues.entries().filter(is_wanted).cloned().collect();
@@ -391,6 +399,7 @@ impl State {
             announced: BTreeMap::new(),
             stalled: Duration::ZERO,
             token_requests: TokenRequests::default(),
+            write_failure: None,
         }
     }
 

@@ -21,25 +21,23 @@ pub(super) struct Writer {
     file: HistoryFile,
     /// Whether [`History::persist`] has begun. Until then, the directory may belong to another agent.
     is_enabled: bool,
-    /// Whether the last write has failed. Only the first failure in a row is logged.
-    has_failed: bool,
 }
 
 impl Writer {
     pub(super) fn new(file: HistoryFile) -> Self {
-        Self { file, is_enabled: false, has_failed: false }
+        Self { file, is_enabled: false }
     }
 
     /// Returns whether the file has all entries.
     fn write(&mut self, history: &History) -> bool {
         let result = self.write_entries(history);
         if let Err(error) = &result
-            && !self.has_failed
+            && history.write_failure().is_none()
         {
             log::warn!(target: "agent", "the history is only in memory until a write succeeds: {error}");
         }
 
-        self.has_failed = result.is_err();
+        history.state().write_failure = result.as_ref().err().map(FileError::to_string);
         result.is_ok()
     }
 
@@ -56,6 +54,11 @@ impl Writer {
 }
 
 impl History {
+    /// The error of the last write.
+    pub(crate) fn write_failure(&self) -> Option<String> {
+        self.state().write_failure.clone()
+    }
+
     /// Writes the entries to the data directory until all other clones are dropped. Returns at once without a
     /// directory. The node must have its lock.
     pub async fn persist(self) {

@@ -3,6 +3,7 @@
 use serfdom::Name;
 use serfdom_client::message::DoctorResponse;
 use serfdom_client::operations;
+pub use serfdom_client::remote::reload::Reload;
 use serfdom_config::tokens::Need;
 use serfdom_discovery::local::replies::Changed;
 use serfdom_discovery::local::state::TagChange;
@@ -25,7 +26,6 @@ operations! {
     pub Diagnose(String) -> DoctorResponse;
     /// From the level with this name up.
     pub WatchLog(String) -> Watch;
-    pub Reload(()) -> ();
     /// Renders the template of the configuration that has this name.
     pub RenderTemplate(String) -> String;
 }
@@ -108,8 +108,11 @@ impl Execute for Reload {
         Ok(access.require(Need::RpcAuth)?)
     }
 
-    async fn execute(caller: Caller, (): Self::Request) -> Outcome<Self::Response> {
-        Ok(caller.core.reloads().request().await?)
+    async fn execute(caller: Caller, process: Self::Request) -> Outcome<Self::Response> {
+        if process.is_some_and(|id| id != std::process::id()) {
+            return Ok(None);
+        }
+        Ok(Some(caller.core.reloads().request().await?))
     }
 }
 

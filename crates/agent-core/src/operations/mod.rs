@@ -12,6 +12,7 @@ mod health;
 pub mod local;
 mod maintenance;
 pub mod peers;
+pub mod problems;
 mod queries;
 pub mod services;
 pub mod templates;

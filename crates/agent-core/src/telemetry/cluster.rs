@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use serfdom::proto::serf::Readiness;
 use serfdom::{Member, Serf, Status};
+use serfdom_client::remote::problems::Problem;
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::instance::Instance;
 use serfdom_discovery::names::stable_hash;
@@ -16,6 +17,8 @@ use crate::model::document::service_documents;
 /// Maximum number of services with series, apart from those of the local node. Peers choose the names, and Prometheus
 /// stores each of them for each agent.
 const SERVICES_MAX: usize = 500;
+/// Maximum number of problems with series. Each agent lists those of all members.
+const PROBLEMS_MAX: usize = 100;
 /// How long a service without instances keeps its series. A comparison with a missing series raises no alert.
 const RETENTION: Duration = Duration::from_secs(3600);
 /// Digests have 24 bits. That shows a difference, but is too short to test guesses of a secret value and its stamp.
@@ -29,6 +32,8 @@ pub(crate) struct ClusterView {
     pub(super) flapping: Vec<(String, usize)>,
     /// The files whose templates fail, also those of `serf render`. Each occurs once.
     pub(crate) failing_files: Vec<String>,
+    /// Errors are first.
+    pub(crate) problems: Vec<Problem>,
     pub(super) services: Vec<ServiceCount>,
     /// The number of services with an instance, also beyond [`SERVICES_MAX`].
     pub(super) service_total: Option<usize>,
@@ -60,6 +65,24 @@ impl ClusterView {
             view.values_digest = Some(serf.values().digest() & DIGEST_MASK);
         }
         view
+    }
+
+    /// The labels of the series for the problems. Several problems can share one.
+    pub(super) fn problem_labels(&self) -> Vec<[(&'static str, &str); 4]> {
+        let mut series = Vec::new();
+        for Problem { code, severity, node, service, .. } in &self.problems {
+            let service = service.as_deref().unwrap_or_default();
+            let labels = [
+                ("code", code.as_str()),
+                ("level", severity.as_str()),
+                ("member", node),
+                ("service", service),
+            ];
+            if series.len() < PROBLEMS_MAX && !series.contains(&labels) {
+                series.push(labels);
+            }
+        }
+        series
     }
 
     /// Names with invalid UTF-8 can have the same text. They share a series, which must not occur twice.

@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::changes::statsd_lines;
 use super::{Reading, Telemetry};
+use crate::problems::{Fault, Source};
 
 /// How long changes are collected before they are sent.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
@@ -58,7 +59,7 @@ pub(super) enum Collector {
 
 impl Collector {
     async fn run(mut self, telemetry: Telemetry, mut end: watch::Receiver<()>) {
-        let mut states = telemetry.0.subscribe();
+        let mut states = telemetry.state.subscribe();
         // Changes from before the subscription are sent, too.
         states.mark_changed();
         // The reading up to which all changes were sent. After an error, they are sent again.
@@ -80,6 +81,8 @@ impl Collector {
                 if !mem::replace(&mut is_failing, true) {
                     let failure = format!("failed to send metrics to {self}: {}", os_error(&error));
                     log::warn!(target: "agent", "{failure}; retrying every {RETRY_INTERVAL:?}");
+                    let fault = Fault::MetricsUnsent { collector: self.to_string(), error: os_error(&error) };
+                    telemetry.reports().set(Source::Collector(self.to_string()), Some(fault));
                 }
                 continue;
             }
@@ -89,6 +92,7 @@ impl Collector {
             }
             if !lines.is_empty() && mem::replace(&mut was_sent, true) && mem::take(&mut is_failing) {
                 log::info!(target: "agent", "sending metrics to {self} again");
+                telemetry.reports().set(Source::Collector(self.to_string()), None);
             }
         }
     }

@@ -24,6 +24,7 @@ use self::cluster::{ClusterView, ServiceCount};
 use self::collector::Collector;
 pub use self::collector::Collectors;
 use self::incidents::{Incident, Incidents};
+use crate::problems::Reports;
 
 /// Maximum number of names of events for which there are separate metrics, and of names of queries and scripts.
 /// Peers choose these names, and collectors keep a file for each. Further names count as [`OTHER`].
@@ -38,7 +39,10 @@ const METHODS: [&str; 7] = ["DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST",
 
 /// All metrics of an agent. Clones share them. The node waits while they are borrowed, so readers copy them.
 #[derive(Clone)]
-pub struct Telemetry(watch::Sender<State>);
+pub struct Telemetry {
+    state: watch::Sender<State>,
+    reports: Reports,
+}
 
 #[derive(Clone, Default)]
 struct State {
@@ -102,6 +106,8 @@ pub struct AgentStats {
     pub invalid_dns_queries: u64,
     pub dropped_dns_connections: u64,
     pub(crate) unusable_member_values: u64,
+    /// When the certificate of the HTTP listeners expires, in seconds since 1970.
+    pub certificate_expiry: Option<u64>,
     /// Checks by name.
     pub(crate) checks: BTreeMap<String, Attempts>,
     /// Number of services of this node.
@@ -170,7 +176,10 @@ pub fn start(statsd: &str, statsite: &str) -> (Telemetry, Collectors) {
     let is_collected = !statsd.is_empty() || !statsite.is_empty();
     let host = is_collected.then(|| changes::sanitize(&gethostname::gethostname().to_string_lossy()));
     let now = Reading { started: since_1970().as_secs(), ..Reading::default() };
-    let telemetry = Telemetry(watch::Sender::new(State { now, host, ..State::default() }));
+    let telemetry = Telemetry {
+        state: watch::Sender::new(State { now, host, ..State::default() }),
+        reports: Reports::default(),
+    };
 
     let mut collectors = Collectors::default();
     if !statsd.is_empty() {
@@ -185,13 +194,19 @@ pub fn start(statsd: &str, statsite: &str) -> (Telemetry, Collectors) {
 impl Telemetry {
     /// Records the statistics of the node.
     pub fn observe(&self, snapshot: &MetricsSnapshot<'_>) {
-        self.0.send_modify(|state| state.observe(snapshot));
+        self.state.send_modify(|state| state.observe(snapshot));
+        self.reports.tick();
+    }
+
+    /// Where the parts of the agent report their lasting faults.
+    pub fn reports(&self) -> &Reports {
+        &self.reports
     }
 
     /// The recent faults of the node, up to these statistics.
     pub(crate) fn incidents(&self, stats: &Stats) -> Vec<Incident> {
-        self.0.send_modify(|state| state.faults.record(stats));
-        self.0.borrow().faults.recent(Instant::now())
+        self.state.send_modify(|state| state.faults.record(stats));
+        self.state.borrow().faults.recent(Instant::now())
     }
 
     pub fn count(&self, count: impl FnOnce(&mut AgentStats)) {
@@ -214,23 +229,23 @@ impl Telemetry {
     /// Formats all metrics for Prometheus. It reads each instance of the catalog.
     pub(crate) fn page(&self, mut cluster: ClusterView, catalog: &Catalog) -> String {
         if catalog.is_complete() {
-            let previous = self.0.borrow().services.clone();
+            let previous = self.state.borrow().services.clone();
             cluster.add_services(catalog, previous, Instant::now());
-            self.0.send_modify(|state| state.services = cluster.services.clone());
+            self.state.send_modify(|state| state.services = cluster.services.clone());
         }
 
-        let now = self.0.borrow().now.clone();
+        let now = self.state.borrow().now.clone();
         prometheus::page(&now, &cluster)
     }
 
     /// Formats the changes of the last minute for SIGUSR1, or the state if nothing has changed.
     pub fn dump(&self) -> String {
-        let state = self.0.borrow().clone();
+        let state = self.state.borrow().clone();
         state.dump(since_1970())
     }
 
     fn record(&self, record: impl FnOnce(&mut Reading)) {
-        self.0.send_modify(|state| record(state.advance(since_1970())));
+        self.state.send_modify(|state| record(state.advance(since_1970())));
     }
 }
 

@@ -41,6 +41,13 @@ fn table(p: &mut Page, reading: &Reading, cluster: &ClusterView) {
     p.gauge("serf_suspected_members", "Members that may have failed and can still refute it.").value(gauges.suspected);
     p.gauge("serf_unreachable_members", "Members that are unreachable or flapping, and have not failed.")
         .value(gauges.unreachable);
+    let errors = cluster.problems.iter().filter(|problem| problem.is_error()).count();
+    p.gauge("serf_problems", "Problems of the cluster, as in 'serf status'.")
+        .by("level", [("error", errors), ("warning", cluster.problems.len() - errors)]);
+    p.gauge("serf_problem", "1 for each of the first 100 problems.");
+    cluster.problem_labels().iter().for_each(|labels| p.sample("", labels, 1));
+    p.gauge("serf_tls_certificate_expiry_timestamp_seconds", "When the certificate of the HTTP listeners expires.")
+        .optional(agent.certificate_expiry);
     p.gauge("serf_lost_sites", "Other sites that this agent cannot reach.").value(cluster.lost_sites);
     p.gauge("serf_flapping_member_outages", "Recent outages of a member that flaps. Other members have no series.")
         .by("member", cluster.flapping.iter().cloned());

@@ -12,7 +12,7 @@ use super::*;
 const START: Duration = Duration::from_secs(1_800_000_000);
 
 fn record(telemetry: &Telemetry, at: Duration, record: impl FnOnce(&mut Reading)) {
-    telemetry.0.send_modify(|state| record(state.advance(at)));
+    telemetry.state.send_modify(|state| record(state.advance(at)));
 }
 
 fn names(names: &[(&str, u64)]) -> Vec<(Name, u64)> {
@@ -21,14 +21,14 @@ fn names(names: &[(&str, u64)]) -> Vec<(Name, u64)> {
 
 /// A reading in which every series has a value.
 fn full_reading() -> Reading {
-    let telemetry = Telemetry(watch::Sender::default());
+    let telemetry = Telemetry { state: watch::Sender::default(), reports: Reports::default() };
     telemetry.record_script_run("/x \"y\"", Duration::from_millis(250));
     telemetry.record_http_request("/v1/members", "GET", 200, Duration::from_micros(70));
     record(&telemetry, START, |reading| {
         add_names(&mut reading.events, &names(&[("deploy", 1)]), 1);
         add_names(&mut reading.queries, &names(&[("load \\ \"x\"\n", 1)]), 1);
     });
-    telemetry.0.borrow().now.clone()
+    telemetry.state.borrow().now.clone()
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn names_follow_the_rules_in_the_documentation() {
 
 #[test]
 fn incomplete_catalog_gives_no_series_of_services() {
-    let telemetry = Telemetry(watch::Sender::default());
+    let telemetry = Telemetry { state: watch::Sender::default(), reports: Reports::default() };
     for awaits_join in [true, false] {
         let catalog = Catalog::of_nodes("a".into(), [node("a 10.0.0.1 alive | web 80")], awaits_join);
         let page = telemetry.page(ClusterView::default(), &catalog);
@@ -156,7 +156,7 @@ fn page_has_the_values_of_the_statistics() {
 
 #[test]
 fn unknown_methods_and_excess_names_count_as_other() {
-    let telemetry = Telemetry(watch::Sender::default());
+    let telemetry = Telemetry { state: watch::Sender::default(), reports: Reports::default() };
     telemetry.record_http_request(OTHER, "BREW", 404, Duration::ZERO);
     let many: Vec<(Name, u64)> = (0..1000).map(|n| (n.to_string().as_str().into(), 1)).collect();
     record(&telemetry, START, |reading| {
@@ -164,7 +164,7 @@ fn unknown_methods_and_excess_names_count_as_other() {
         add_names(&mut reading.events, &many, 1005);
         add_names(&mut reading.events, &many[..2], 2);
     });
-    let now = telemetry.0.borrow().now.clone();
+    let now = telemetry.state.borrow().now.clone();
     assert_eq!(now.http_requests.keys().next(), Some(&(OTHER.to_owned(), OTHER, 404)));
     assert_eq!((now.events.len(), now.events["0"], now.events[OTHER]), (NAMES_MAX + 1, 2, 905));
 }
@@ -217,13 +217,13 @@ fn excess_samples_are_dropped_and_counted() {
 
 #[test]
 fn dump_shows_the_past_intervals_of_a_minute_in_the_format_of_hashicorps_agent() {
-    let telemetry = Telemetry(watch::Sender::default());
+    let telemetry = Telemetry { state: watch::Sender::default(), reports: Reports::default() };
     let seconds = |n| START + Duration::from_secs(n);
     for (at, joins) in [(0, 1), (9, 2), (10, 4), (65, 8)] {
         record(&telemetry, seconds(at), |reading| reading.node.serf.joins += joins);
     }
     let joins = |at| {
-        let dump = telemetry.0.borrow().dump(seconds(at));
+        let dump = telemetry.state.borrow().dump(seconds(at));
         dump.lines().filter(|line| line.contains("join")).map(str::to_owned).collect::<Vec<_>>()
     };
     let line = |start, n, at| {
@@ -237,7 +237,7 @@ fn dump_shows_the_past_intervals_of_a_minute_in_the_format_of_hashicorps_agent()
     assert_eq!(joins(69), [first.clone(), second.clone()]);
     assert_eq!(joins(70), [second.clone(), last]);
     assert_eq!(joins(1000), Vec::<String>::new());
-    let idle = telemetry.0.borrow().dump(seconds(1000));
+    let idle = telemetry.state.borrow().dump(seconds(1000));
     assert!(
         idle.contains("[2027-01-15 08:01:00 +0000 UTC][G] 'serf-agent.memberlist.health.score': 0.000\n")
     );

@@ -2,6 +2,7 @@
 
 pub(crate) mod error;
 pub(crate) mod restart;
+mod setup;
 pub(crate) mod starting;
 mod transport;
 
@@ -17,6 +18,7 @@ use serfdom_agent_core::core::join::join;
 use serfdom_agent_core::core::local::error::TagsError;
 use serfdom_agent_core::core::local::task::LocalTask;
 use serfdom_agent_core::history::History;
+use serfdom_agent_core::problems::Source;
 use serfdom_agent_core::telemetry::Collectors;
 use serfdom_config::reload::Plan;
 use serfdom_config::seeds::JoinList;
@@ -31,6 +33,7 @@ use tokio::time::timeout;
 use self::error::{LeaveError, ReloadError, StartError};
 use self::restart::{Copies, Inheritance};
 use crate::rpc::RpcServer;
+use crate::tasks::certificate::CertificateWatch;
 use crate::tasks::event_handlers::Handlers;
 use crate::tasks::join::{follow_addresses, retry_join};
 use crate::tasks::mdns::Discovery;
@@ -111,6 +114,7 @@ struct Tasks {
     local: LocalTask,
     templates: TemplateRunner,
     handlers: Handlers,
+    certificate: CertificateWatch,
     collectors: Collectors,
     discovery: Discovery,
     /// The task for `retry_join`. It ends if it gives up.
@@ -289,7 +293,7 @@ impl Agent {
 
     /// Starts the joins in the background: `retry_join`, and the addresses of `start_join` that have not answered.
     pub(crate) fn keep_joined(&mut self, unreached: Vec<JoinFailure>) {
-        let retry = retry_join(&self.node.serf, &self.config);
+        let retry = retry_join(&self.core, &self.config);
         let addresses = self.tasks.retry_addresses.subscribe();
 
         self.tasks.retry_join.spawn(follow_addresses(retry.clone(), addresses));
@@ -327,13 +331,14 @@ impl Agent {
         self.core.set_remote_maintenance_disabled(plan.disable_remote_maintenance);
         self.core.set_event_handlers(plan.event_handlers.clone());
         tasks.handlers.replace(plan.event_handlers);
+        self.core.reports().clear(|source| matches!(source, Source::Handler(_)));
 
-        for server in self.servers.http.iter().chain(&self.servers.consul) {
-            server.set_tls(plan.tls.clone());
-        }
+        tasks.certificate.replace(plan.tls);
+        setup::report_warnings(&self.core, &plan.warnings);
 
         if !tasks.retry_addresses.borrow().has_entries(&plan.retry_join) {
             tasks.retry_addresses.send_replace(JoinList::new(&plan.retry_join));
+            self.core.reports().set(Source::Join, None);
         }
 
         self.core.catalog().set_failover(&plan.locality);

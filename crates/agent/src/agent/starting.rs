@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use serfdom::internal::rotation::participant::Participant;
 use serfdom::proto::swim::suspicion;
-use serfdom::transport::advertise;
 use serfdom::{Key, MetricsObserver, Serf};
 use serfdom_agent_core::core::local::error::NoRoomForDrain;
 use serfdom_agent_core::core::local::task::{RestoredTags, StartingNode};
@@ -27,9 +26,7 @@ use serfdom_dns as dns;
 use serfdom_dns::DnsServer;
 use serfdom_http as http;
 use serfdom_http::HttpServer;
-use serfdom_support::hints::advertise_warning;
 use serfdom_support::logging::Log;
-use serfdom_support::platform::open_files;
 use serfdom_support::text::printable;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -39,11 +36,11 @@ use tokio::time::timeout;
 use super::error::StartError;
 use super::restart::{Copies, Inheritance};
 use super::transport::BoundTransport;
-use super::{Agent, Servers, ShutdownOnDrop, Tasks};
-use crate::rpc;
+use super::{Agent, Servers, ShutdownOnDrop, Tasks, setup};
 use crate::rpc::RpcServer;
 use crate::rpc::listener::BoundListener;
 use crate::tasks::aliases;
+use crate::tasks::certificate::CertificateWatch;
 use crate::tasks::event_handlers::{HandledValues, Handlers};
 use crate::tasks::mdns::Discovery;
 use crate::tasks::templates::TemplateRunner;
@@ -120,14 +117,15 @@ impl Starting {
         if let Some(address) = rpc.tcp_address() {
             config.rpc_addr = RpcAddress::Tcp(address);
         }
+        let tls = config.tls.as_ref().map(|certificate| certificate.server.clone());
         let mut http = None;
         if let Some(address) = &mut config.http_addr {
-            let listener = http.insert(http::BoundListener::bind(*address, config.tls.clone(), kept).await?);
+            let listener = http.insert(http::BoundListener::bind(*address, tls.clone(), kept).await?);
             *address = listener.address();
         }
         let mut consul = None;
         if let Some(address) = &mut config.consul_addr {
-            *address = consul.insert(consul::bind(*address, config.tls.clone(), kept).await?).address();
+            *address = consul.insert(consul::bind(*address, tls.clone(), kept).await?).address();
         }
         let mut dns = None;
         if let Some(address) = &mut config.dns_addr {
@@ -210,7 +208,6 @@ impl Starting {
             inherited,
         } = self;
         let config = &bound.config;
-        check_open_files(config);
 
         let mut node_config = config.node.clone();
         node_config.metrics = Some(metrics_observer(telemetry.clone(), history.clone()));
@@ -238,7 +235,6 @@ impl Starting {
         if serf.has_locked_data_dir() {
             tokio::spawn(history.clone().persist());
         }
-        warn_of_advertised_address(config, &serf);
 
         let retry_addresses = watch::Sender::new(JoinList::new(&config.settings.retry_join));
         let retry_join = retry_addresses.subscribe();
@@ -253,6 +249,7 @@ impl Starting {
             restart_failure: inherited.failure,
         };
         let core = Arc::new(Core::new(config, parts));
+        setup::report(&core, config);
 
         let Opened { config, discovery, rpc } = match open(bound, &serf, &core, before_clients) {
             Ok(opened) => opened,
@@ -276,6 +273,10 @@ impl Starting {
 
         tokio::spawn(peers::serve(core.clone(), requests));
         tokio::spawn(aliases::follow(core.clone()));
+        tokio::spawn(core.clone().announce_problems());
+
+        let listeners = servers.http.iter().chain(&servers.consul).map(HttpServer::tls_setter).collect();
+        let certificate = CertificateWatch::start(listeners, telemetry, config.tls.clone());
 
         let handlers =
             Handlers::start(&core, events, config.event_handlers.clone(), inherited.handled_values);
@@ -286,6 +287,7 @@ impl Starting {
             local,
             templates,
             handlers,
+            certificate,
             collectors,
             discovery,
             retry_join: JoinSet::new(),
@@ -318,7 +320,7 @@ fn open(
     core: &Arc<Core>,
     before_clients: impl FnOnce(&Bound) -> Result<(), StartError>,
 ) -> Result<Opened, StartError> {
-    let discovery = Discovery::start(serf, &bound.config)?;
+    let discovery = Discovery::start(serf, &bound.config, core.reports())?;
     before_clients(&bound)?;
 
     let Bound { config, rpc, .. } = bound;
@@ -351,25 +353,4 @@ fn prepare_files(config: &Config) -> Result<(), StartError> {
         log::info!(target: "agent", "Restored keyring with {} keys from {file}", keys.len());
     }
     Ok(())
-}
-
-fn check_open_files(config: &Config) {
-    let mut connections = config.node.serf.gossip.limits.max_streams + rpc::CONNECTIONS_MAX;
-    if config.http_addr.is_some() {
-        connections += http::CONNECTIONS_MAX;
-    }
-    if config.dns_addr.is_some() {
-        connections += dns::CONNECTIONS_MAX;
-    }
-    open_files::check_limit(connections);
-}
-
-fn warn_of_advertised_address(config: &Config, serf: &Serf) {
-    if config.node.advertise.is_none()
-        && let Some(advertised) = serf.advertise_addr().socket_addr()
-        && let Ok(interfaces) = advertise::interfaces()
-        && let Some(warning) = advertise_warning(config.node.bind.ip(), advertised.ip(), &interfaces)
-    {
-        log::warn!(target: "agent", "{warning}");
-    }
 }

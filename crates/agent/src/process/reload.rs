@@ -6,10 +6,12 @@ use std::mem;
 
 use log::Level::{Error, Info, Warn};
 use serfdom_agent_core::core::local::error::TagsError;
-use serfdom_agent_core::core::reload::{ReloadFailure, Request};
+use serfdom_agent_core::core::reload::Request;
+use serfdom_client::remote::reload::ReloadReport;
 use serfdom_config as config;
+use serfdom_config::changes::Fingerprint;
 use serfdom_config::reload::SignalSettings;
-use serfdom_config::{Config, HostNames, Loaded, Sources};
+use serfdom_config::{Config, Diagnostic, HostNames, Loaded, Sources};
 use serfdom_support::logging::Log;
 use serfdom_support::platform::systemd;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
@@ -27,6 +29,8 @@ pub(super) struct Reloader {
     is_requested_again: bool,
     /// The settings of the last valid configuration.
     signal_settings: SignalSettings,
+    /// The settings in effect. `None` until the first reload.
+    applied: Option<Fingerprint>,
 }
 
 impl Reloader {
@@ -38,6 +42,7 @@ impl Reloader {
             client: None,
             is_requested_again: false,
             signal_settings: SignalSettings::of(config),
+            applied: None,
         }
     }
 
@@ -75,15 +80,17 @@ impl Reloader {
     }
 
     pub(super) async fn apply(&mut self, loaded: Result<Loaded, JoinError>, agent: &mut Agent, log: &Log) {
-        let result = match loaded {
-            Ok(loaded) => self.apply_loaded(loaded, agent, log),
+        let mut report = ReloadReport::default();
+        match loaded {
+            Ok(loaded) => self.apply_loaded(loaded, agent, log, &mut report),
             Err(error) => {
                 console::print(Error, format!("Failed to reload configs: {error}"));
-                Err(ReloadFailure::Invalid)
+                report.errors.push(error.to_string());
             }
-        };
+        }
+        agent.core().report_reload(&report);
         if let Some(client) = self.client.take() {
-            let _ = client.send(result);
+            let _ = client.send(report);
         }
 
         if mem::take(&mut self.is_requested_again) {
@@ -99,25 +106,32 @@ impl Reloader {
         self.reading = Some(spawn_blocking(move || config::load(&sources, HostNames::Skip)));
     }
 
-    fn apply_loaded(&mut self, loaded: Loaded, agent: &mut Agent, log: &Log) -> Result<(), ReloadFailure> {
+    fn apply_loaded(&mut self, loaded: Loaded, agent: &mut Agent, log: &Log, report: &mut ReloadReport) {
         console::print_warnings(&loaded);
+        report.warnings.clone_from(&loaded.config.warnings);
+
+        let fingerprint = Fingerprint::of(&loaded.config);
         let plan = match agent.plan_reload(loaded) {
             Ok(plan) => plan,
             Err(error) => {
                 console::print(Error, error.startup_message());
                 console::print(Error, "Failed to reload configs");
-                return Err(ReloadFailure::Invalid);
+                return report.errors.push(one_line(&error));
             }
         };
 
         for error in &plan.next_start_errors {
             console::print(Warn, format!("Warning: the next start of the agent will fail: {error}"));
+            report.next_start_errors.push(one_line(error));
         }
+        let mut rejected = Vec::new();
         match &plan.log_level {
             Ok(level) => log.set_level(*level),
             Err(error) => {
                 let note = "the log level is unchanged; all other changes are applied";
                 console::print(Error, format!("{}\n    ({note})", error.startup_message()));
+                report.errors.push(one_line(error));
+                rejected.push("log_level");
             }
         }
         if !plan.restart_for.is_empty() {
@@ -125,22 +139,28 @@ impl Reloader {
             console::print(Warn, format!("Restart the agent to apply changes to: {keys}"));
         }
         self.signal_settings = plan.signals;
-        let has_log_level = plan.log_level.is_ok();
+        report.restart_for.clone_from(&plan.restart_for);
 
         match agent.apply(plan) {
             // In the background: the tags may take a while to spread, and must not delay signals.
-            Ok(publication) => {
-                tokio::spawn(async { publication.await.unwrap_or_else(report) });
-                if has_log_level { Ok(()) } else { Err(ReloadFailure::Invalid) }
-            }
+            Ok(publication) => drop(tokio::spawn(async { publication.await.map_err(print_tags_error) })),
             Err(error) => {
-                report(error);
-                Err(ReloadFailure::Invalid)
+                report.errors.push(print_tags_error(error));
+                rejected.extend(["tags", "checks"]);
             }
         }
+
+        let applied = self.applied.get_or_insert_with(|| Fingerprint::of(agent.config()));
+        report.changed = applied.advance(fingerprint, &rejected);
     }
 }
 
-fn report(error: TagsError) {
-    console::print(Error, ReloadError::Tags(error).to_string());
+fn print_tags_error(error: TagsError) -> String {
+    let text = ReloadError::Tags(error).to_string();
+    console::print(Error, text.clone());
+    text
+}
+
+fn one_line(error: &Diagnostic) -> String {
+    Vec::from_iter(error.to_string().split_whitespace()).join(" ")
 }

@@ -17,7 +17,9 @@ use serfdom_agent_core::operations::error::Outcome;
 use serfdom_agent_core::operations::templates::{Ask, AwaitChange, BeginRendering};
 use serfdom_agent_core::operations::values::Decide;
 use serfdom_client::remote::wire::{NextRequest, OpenRequest, name};
-use serfdom_client::remote::{Call, health, keys, maintenance, queries, services, trust, values};
+use serfdom_client::remote::{
+    Call, health, keys, maintenance, problems, queries, reload, services, trust, values,
+};
 use serfdom_templates::reporter::ReportTemplate;
 use serfdom_templates::state_reader::{GetLocality, ListAnnouncements};
 use tokio::task::spawn_blocking;
@@ -46,6 +48,9 @@ const ROUTES: &[Route] = &[
     ordered::<health::MemberHealth>(),
     large::<health::Problems>(),
     large::<health::CompleteProblems>(),
+    large::<problems::ListProblems>(),
+    ordered::<problems::ReportContainers>(),
+    ordered::<reload::Reload>(),
     ordered::<queries::ChooseForJob>(),
     ordered::<keys::RotateKey>(),
     ordered::<keys::WaitForRotation>(),

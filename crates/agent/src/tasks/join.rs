@@ -4,7 +4,9 @@
 use std::future::pending;
 
 use serfdom::{JoinProgress, Joined, Member, RetryJoin, Serf};
+use serfdom_agent_core::core::Core;
 use serfdom_agent_core::core::join::{log_attempt, log_contacted, log_error, on_one_line, with_hints};
+use serfdom_agent_core::problems::{Fault, Reports, Source};
 use serfdom_config::Config;
 use serfdom_config::duration::GoDuration;
 use serfdom_config::seeds::JoinList;
@@ -12,14 +14,17 @@ use serfdom_support::text::{logged_name, printable};
 use tokio::sync::watch;
 
 /// The background joins of an agent with this configuration.
-pub(crate) fn retry_join(serf: &Serf, config: &Config) -> RetryJoin {
+pub(crate) fn retry_join(core: &Core, config: &Config) -> RetryJoin {
     let replay = config.settings.replay_on_join;
     let interval = config.settings.retry_interval.to_std();
     // As in HashiCorp's Serf, 0 and negative numbers mean no limit.
     let retries_max = u64::try_from(config.settings.retry_max_attempts).unwrap_or(0);
 
-    let node = serf.clone();
-    serf.retry_join(interval, retries_max, replay, move |progress| log_progress(&node, replay, progress))
+    let (node, reports) = (core.node().clone(), core.reports().clone());
+    core.node().retry_join(interval, retries_max, replay, move |progress| {
+        report_progress(&reports, progress);
+        log_progress(&node, replay, progress);
+    })
 }
 
 /// Joins the members of `retry_join`. Returns when the first join is given up; the agent must end then. A new address
@@ -34,6 +39,15 @@ pub(crate) async fn follow_addresses(mut retry: RetryJoin, mut lists: watch::Rec
             else => pending().await,
         }
     }
+}
+
+fn report_progress(reports: &Reports, progress: JoinProgress<'_>) {
+    let fault = match progress {
+        JoinProgress::Failed(error, _) => Some(Fault::JoinFailing { error: on_one_line(error) }),
+        JoinProgress::Joined(_) | JoinProgress::StillAlone(..) | JoinProgress::SeedJoined(_) => None,
+        _ => return,
+    };
+    reports.set(Source::Join, fault);
 }
 
 fn log_progress(serf: &Serf, replay: bool, progress: JoinProgress<'_>) {

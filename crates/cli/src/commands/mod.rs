@@ -29,6 +29,7 @@ mod monitor;
 mod once;
 mod query;
 mod reachability;
+mod reload;
 mod render;
 mod restart;
 mod revoke;
@@ -85,6 +86,7 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &once::COMMAND,
     &query::COMMAND,
     &reachability::COMMAND,
+    &reload::COMMAND,
     &render::COMMAND,
     &restart::COMMAND,
     &revoke::COMMAND,

@@ -2,10 +2,12 @@
 
 use serfdom_client::message::DoctorResponse;
 use serfdom_client::remote::CallError;
+use serfdom_client::remote::problems::{self, Problem};
 use serfdom_client::remote::services::{self, Selection, ServiceDocument};
 use serfdom_client::remote::values;
 
 use super::doctor::health::Health;
+use super::doctor::listed;
 use super::members::summary::Summary;
 use super::*;
 
@@ -14,17 +16,18 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Show the health of the cluster at a glance",
     about: "Start here to find out whether anything is wrong. You get a summary of the members, any \
         services that are missing instances, whether the key-value store is in sync, and the findings of \
-        `serf doctor -health`.\n\
+        `serf doctor -health`. Those include what other members report, such as a rejected reload.\n\
         This is one agent's view of the cluster. It can take a few seconds if a member does not answer.",
     flags: &[FORMAT],
     document: r#"{
-  "healthy": true, "node": "web-1", "problems": [], "not_examined": {},
+  "healthy": true, "node": "web-1", "problems": [], "problem_list": [], "not_examined": {},
   "members": {"total": 3, "states": {"alive": 3}, "down": []},
   "services": {"total": 1, "short": []},
   "values": {"state": "confirmed", "agree": true, "keys": 4, "problems": []},
   "doctor": {"healthy": true, "examined": 2, "skipped": 0, "findings": []}
 }"#,
-    output: "In JSON, `problems` lists the sections that found something wrong. `short` lists the services \
+    output: "In JSON, `problems` lists the sections that found something wrong, and `problem_list` has \
+        the errors and warnings that the web UI shows. `short` lists the services \
         that are missing instances, in the format of `serf services`.\n\
         If the agent does not support a section or your token does not allow it, the section is skipped \
         without affecting the exit code, and `not_examined` says why. The network probes need 'rpc_auth' \
@@ -34,8 +37,9 @@ pub(crate) const COMMAND: Command = Command {
     other_codes: &[(
         PROBLEM,
         "A member is absent, failed or unreachable, a health check is failing, a service has no available \
-         instance, the key-value store has a problem, or a probe found one. Drains and members that have \
-         left do not count.",
+         instance, the key-value store has a problem, or an agent or a probe reports an error. Warnings \
+         and drains do not count, and nor does a member that has left, unless it took the last instance of a \
+         service with it.",
     )],
     examples: &[
         ("serf status", "See whether all is well."),
@@ -102,10 +106,21 @@ impl Report<'_> {
 
     fn finish(mut self) -> Result {
         let is_healthy = self.problems.is_empty();
+        // Scripts read the names of the sections, but "doctor" tells a person nothing.
+        let mut named = self.problems.clone();
+        if self.out.is_terminal && named.pop_if(|section| section == "doctor").is_some() {
+            for finding in self.document["doctor"]["findings"].as_array().into_iter().flatten() {
+                let code = escape_control(finding["code"].as_str().unwrap_or_default());
+                if !code.ends_with("drained") && !named.contains(&code) {
+                    named.push(code);
+                }
+            }
+        }
+
         let verdict = if is_healthy {
             Style::Green.apply("No problems.", self.out.colours)
         } else {
-            Style::Red.apply(&format!("Problems: {}.", self.problems.join(", ")), self.out.colours)
+            Style::Red.apply(&format!("Problems: {}.", named.join(", ")), self.out.colours)
         };
 
         self.document["healthy"] = is_healthy.into();
@@ -124,9 +139,17 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         Report { out, document: json!({"node": node, "not_examined": {}}), problems: Vec::new() };
     report.print("Node", &[escape_control(&node)]);
     report.add("Members", members_part(&agent, colours).await?);
-    report.add("Services", services_part(&agent).await?);
-    report.add("Values", values_part(&agent).await?);
-    report.add("Doctor", doctor_part(&agent, flags).await?);
+
+    let list = in_time(problems::list(&agent)).await?.map_err(failed("Error retrieving the problems"))?;
+    let listed = list.as_deref().unwrap_or_default();
+    report.add("Services", services_part(&agent, listed).await?);
+    report.add("Values", values_part(&agent, list.as_deref()).await?);
+    report.add("Doctor", doctor_part(&agent, flags, listed).await?);
+
+    let warnings: Vec<_> =
+        listed.iter().filter(|problem| !problem.is_error()).map(Problem::finding).collect();
+    report.print("Warnings", &doctor::lines(&warnings));
+    report.document["problem_list"] = json!(list);
     report.finish()
 }
 
@@ -158,7 +181,7 @@ async fn members_part(agent: &Client, colours: bool) -> Result<Part> {
     Ok(Part { lines, document, has_problem: !down.is_empty(), omission: None })
 }
 
-async fn services_part(agent: &Client) -> Result<Part> {
+async fn services_part(agent: &Client, list: &[Problem]) -> Result<Part> {
     let all = match in_time(services::list(agent, &Selection::default())).await? {
         Ok(all) => all,
         Err(CallError::Unsupported) => return Ok(Part::unsupported()),
@@ -171,28 +194,37 @@ async fn services_part(agent: &Client) -> Result<Part> {
 
     // Outages come first, so that the line names them.
     let mut short: Vec<&ServiceDocument> = all.iter().filter(|service| service.available == 0).collect();
-    let has_problem = !short.is_empty();
+    let gone: Vec<_> =
+        list.iter().filter(|it| it.code == "service-gone").filter_map(|it| it.service.clone()).collect();
+    let has_problem = !short.is_empty() || !gone.is_empty();
     short.extend(all.iter().filter(|service| (1..service.instances).contains(&service.available)));
 
     let total = counted(all.len() as u64, "service");
     let shares: Vec<_> =
         short.iter().map(|it| format!("{} {} of {}", it.name, it.available, it.instances)).collect();
-    let line = match short.len() {
+    let mut line = match short.len() {
         _ if all.is_empty() => "None.".to_owned(),
         0 => format!("{total}, all instances available."),
         count => format!("{total}, {count} short: {}.", first_of(&shares, NAMED_MAX)),
     };
+    if !gone.is_empty() {
+        line += &format!(" Gone: {}.", first_of(&gone, NAMED_MAX));
+    }
 
     let document = json!({"total": all.len(), "short": short});
     Ok(Part { lines: vec![escape_control(line)], document, has_problem, omission: None })
 }
 
-async fn values_part(agent: &Client) -> Result<Part> {
-    let status = match in_time(values::status(agent)).await? {
+async fn values_part(agent: &Client, list: Option<&[Problem]>) -> Result<Part> {
+    let mut status = match in_time(values::status(agent)).await? {
         Ok(Some(status)) => status,
         Ok(None) | Err(CallError::Unsupported) => return Ok(Part::unsupported()),
         Err(error) => return Err(failed("Error retrieving the status of the values")(error)),
     };
+    // The count only grows, but the problem ends when the operator has dealt with the saved values.
+    if list.is_some_and(|list| list.iter().all(|problem| problem.code != "values-dropped")) {
+        status.dropped = 0;
+    }
     let (state, problems) = (kv::status::state(&status), kv::status::problems(&status));
 
     let agree = status.confirmed && status.lag_seconds.is_none() && status.foreign.is_empty();
@@ -209,7 +241,7 @@ async fn values_part(agent: &Client) -> Result<Part> {
     Ok(Part { lines, document, has_problem: !problems.is_empty(), omission: None })
 }
 
-async fn doctor_part(agent: &Client, flags: &Flags) -> Result<Part> {
+async fn doctor_part(agent: &Client, flags: &Flags, list: &[Problem]) -> Result<Part> {
     let health = match in_time(Health::request(agent, "")).await? {
         Ok(health) => health,
         Err(CallError::Unsupported) => return Ok(Part::unsupported()),
@@ -223,6 +255,10 @@ async fn doctor_part(agent: &Client, flags: &Flags) -> Result<Part> {
         }
         Err(failure) => return Err(failure),
     };
+
+    // Warnings and the members that are down have sections of their own.
+    report.findings.retain(|finding| !list.iter().any(|it| !it.is_error() && listed::is_same(finding, it)));
+    listed::merge(&mut report, &Vec::from_iter(list.iter().filter(|it| it.code != "member-down").cloned()));
 
     let mut lines: Vec<String> = doctor::text(&report, &health.lines()).lines().map(str::to_owned).collect();
     // The last line is the summary of the probes.

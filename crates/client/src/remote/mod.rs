@@ -42,6 +42,10 @@ mod verdict;
 #[doc(hidden)]
 pub mod duration_text;
 #[doc(hidden)]
+pub mod problems;
+#[doc(hidden)]
+pub mod reload;
+#[doc(hidden)]
 pub mod trust;
 #[doc(hidden)]
 pub mod wire;

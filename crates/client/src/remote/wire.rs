@@ -10,6 +10,8 @@ pub use serfdom_discovery::maintenance::{MemberDrain, MemberWeight};
 
 /// The names of the calls, in the form `SUBJECT-VERB`.
 pub mod name {
+    pub const AGENT_RELOAD: &str = "agent-reload";
+
     pub const HEALTH_MEMBER: &str = "health-member";
     pub const HEALTH_PROBLEMS: &str = "health-problems";
     pub const HEALTH_COMPLETE_PROBLEMS: &str = "health-complete-problems";
@@ -25,6 +27,9 @@ pub mod name {
     pub const MAINTENANCE_DRAIN: &str = "maintenance-drain";
     pub const MAINTENANCE_WEIGHT: &str = "maintenance-weight";
     pub const MAINTENANCE_VERSIONS: &str = "maintenance-versions";
+
+    pub const PROBLEMS_LIST: &str = "problems-list";
+    pub const PROBLEMS_REPORT_CONTAINERS: &str = "problems-report-containers";
 
     pub const QUERIES_WATCH: &str = "queries-watch";
     pub const QUERIES_PROGRESS: &str = "queries-progress";

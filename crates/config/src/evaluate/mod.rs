@@ -94,6 +94,7 @@ pub(crate) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
         services,
         templates,
         tokens,
+        warnings: Vec::new(),
         values: collector.values().clone(),
     }
 }

@@ -1,17 +1,16 @@
 //! The settings for TLS on the HTTP listeners.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
-use rustls::ServerConfig;
 use serfdom_support::exposure::exposure_warning;
 
 use crate::certificate;
-use crate::certificate::{CERT_FILE, KEY_FILE};
+use crate::certificate::{CERT_FILE, Certificate, KEY_FILE};
 use crate::collector::Collector;
 
 /// Reads the certificate and its key. `None` if they are not set, or after an error.
-pub(super) fn server_config(collector: &mut Collector) -> Option<Arc<ServerConfig>> {
+pub(super) fn server_config(collector: &mut Collector) -> Option<Certificate> {
     let cert_file: String = collector.values().get(CERT_FILE);
     let key_file: String = collector.values().get(KEY_FILE);
     if cert_file.is_empty() && key_file.is_empty() {
@@ -35,6 +34,14 @@ pub(super) fn server_config(collector: &mut Collector) -> Option<Arc<ServerConfi
         Ok(config) => {
             if let Some(text) = exposure_warning(Path::new(&key_file)) {
                 collector.warn(KEY_FILE, text);
+            }
+            if UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() > config.not_after {
+                collector.warn(
+                    CERT_FILE,
+                    format!(
+                        "the certificate in {cert_file} has expired, so clients will reject it; renew it"
+                    ),
+                );
             }
             Some(config)
         }

@@ -90,6 +90,10 @@ impl Json {
         Self(serde_json::to_string(value).expect("all keys are strings").into())
     }
 
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
     pub fn decode<T: DeserializeOwned>(&self) -> serde_json::Result<T> {
         serde_json::from_str(&self.0)
     }

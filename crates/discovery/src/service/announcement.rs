@@ -19,6 +19,8 @@ const SERVICE_PREFIX: &str = "serfdom:service:";
 pub(super) const CHECKS_KEY: &str = "serfdom:checks";
 /// The key of the reason why the node is drained.
 const DRAIN_KEY: &str = "serfdom:drain";
+/// The key of the problems that an agent reports about itself. It is always in its further part.
+pub const PROBLEMS_KEY: &str = "serfdom:problems";
 /// Maximum length of the error of a check in bytes. With it, most services still fit into one datagram.
 pub const ERROR_MAX: usize = 256;
 /// Maximum length of the reason of a drain, in bytes. A text of 200 bytes fits with the host name of its sender.
@@ -263,7 +265,7 @@ fn record_of<'a>(state: &'a MemberState, key: &str) -> Option<&'a [u8]> {
     further_record(state, key).or_else(|| state.get(key))
 }
 
-fn further_record<'a>(state: &'a MemberState, key: &str) -> Option<&'a [u8]> {
+pub fn further_record<'a>(state: &'a MemberState, key: &str) -> Option<&'a [u8]> {
     state.part(part_of(key))?.get(key)
 }
 

@@ -12,7 +12,7 @@ use futures_util::stream::{BoxStream, SelectAll, StreamExt};
 use socket2::Socket;
 use zeroize::Zeroizing;
 
-pub use self::system::{files, open_files, process, reaper, restart, socket, systemd, user};
+pub use self::system::{files, hang_up, open_files, process, reaper, restart, socket, systemd, user};
 
 /// Why a Unix socket cannot be bound.
 #[derive(Debug)]

@@ -229,7 +229,13 @@ pub mod open_files {
         usize::MAX
     }
 
-    pub fn check_limit(_: usize) {}
+    pub fn check_limit(_: usize) -> Option<String> {
+        None
+    }
+}
+
+pub fn hang_up(_: u32) -> std::io::Result<()> {
+    Err(std::io::Error::other("Windows has no SIGHUP"))
 }
 
 /// Windows has no zombie processes.

@@ -1,7 +1,7 @@
 //! The current catalog of a running agent.
 
 mod follower;
-mod warnings;
+pub(super) mod warnings;
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -76,17 +76,27 @@ impl Warnings {
         }
 
         for (key, value) in node.tags.iter() {
-            let problem = if is_invalid_port(key, value) {
-                format!("is {}, which is not a port; set a number from 1 to 65535", quote(value.as_bytes()))
-            } else if has_control_character(value) {
-                "has a line break or control character, which templates reject".to_owned()
+            if let Some(warning) = tag_warning(key, value) {
+                warnings.push(warning);
             } else if self.serves_dns && key.len().max(value.len()) > LABEL_MAX {
-                format!("has no DNS name: its key or value is longer than {LABEL_MAX} bytes")
-            } else {
-                continue;
-            };
-            warnings.push(format!("tag '{}' {problem}", logged_name(key.as_bytes())));
+                let key = logged_name(key.as_bytes());
+                warnings.push(format!(
+                    "tag '{key}' has no DNS name: its key or value is longer than {LABEL_MAX} bytes"
+                ));
+            }
         }
         warnings
     }
+}
+
+/// Why load balancers cannot use a tag.
+pub(in crate::core) fn tag_warning(key: &str, value: &str) -> Option<String> {
+    let problem = if is_invalid_port(key, value) {
+        format!("is {}, which is not a port; set a number from 1 to 65535", quote(value.as_bytes()))
+    } else if has_control_character(value) {
+        "has a line break or control character, which templates reject".to_owned()
+    } else {
+        return None;
+    };
+    Some(format!("tag '{}' {problem}", logged_name(key.as_bytes())))
 }

@@ -18,7 +18,7 @@ pub(super) struct Shared {
     local: Mutex<Local>,
     /// The time that `local` knows as zero.
     origin: time::Instant,
-    telemetry: Telemetry,
+    pub(super) telemetry: Telemetry,
     history: History,
     /// Wakes the task after a change.
     changed: Notify,

@@ -28,10 +28,14 @@ use super::handle::LocalNode;
 use super::shared::{Shared, Work};
 use super::unused::UnusedFile;
 use crate::history::History;
+use crate::problems::{Fault, Source};
 use crate::telemetry::Telemetry;
 
 /// The time between the starts of two checks. Thousands of them would otherwise connect at once, in each interval.
 const START_PAUSE: Duration = Duration::from_millis(1);
+
+/// How long a failed write counts as a problem. One that is still needed is repeated sooner.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(15);
 
 /// The first step of a start: the tags and the drain of the last run.
 pub struct RestoredTags {
@@ -182,11 +186,30 @@ impl Worker {
                         self.shared.change(|local, now| local.stop(now));
                     }
                     self.shared.change(|local, now| local.end_write(target, &result, now));
+                    self.report_write(target, &result);
                     if matches!(target, Target::MemberState | Target::Tags) {
                         self.shared.announcements.send_replace(());
                     }
                 }
             }
+        }
+    }
+
+    fn report_write(&self, target: Target, result: &Result<(), WriteError>) {
+        let what = match target {
+            Target::ServicesFile => "its services",
+            Target::TagsFile => "its tags",
+            Target::DrainFile => "its drain",
+            Target::LastReportFile => "the time of the last heartbeat",
+            Target::MemberState | Target::Tags => return,
+        };
+        let fault = result.as_ref().err().map(|error| Fault::WriteFailed { what, error: error.to_string() });
+
+        let reports = self.shared.telemetry.reports();
+        match target {
+            // This write is not repeated, so the file stays wrong until the next one.
+            Target::DrainFile => reports.set(Source::Write(what), fault),
+            _ => reports.set_for(FAILURE_LIFETIME, Source::Write(what), fault),
         }
     }
 

@@ -17,6 +17,7 @@ use serfdom_agent_core::core::Core;
 use serfdom_agent_core::core::catalog::LiveCatalog;
 use serfdom_agent_core::core::queries::majority::confirm_majority;
 use serfdom_agent_core::core::queries::results::{PendingResult, Results};
+use serfdom_agent_core::problems::{Fault, Source};
 use serfdom_agent_core::telemetry::Telemetry;
 use serfdom_client::remote::queries::{HandlerResult, HandlerStatus, OUTPUT_MAX};
 use serfdom_config::events::VALUES_KIND;
@@ -41,6 +42,9 @@ const COMPLETION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A queued run starts within this time after the end of the one before it.
 const NEXT_RUN_TIME: Duration = Duration::from_millis(10);
+
+/// How long a dropped event counts as a problem.
+const DROP_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The event handlers of an agent.
 pub(crate) struct Handlers {
@@ -184,6 +188,7 @@ impl Runner {
                 event = events.recv() => match event {
                     Some(Event::Lagged(count)) => {
                         log::warn!(target: "agent", "event handlers are too slow: dropped {count} events");
+                        self.report_drop();
                         self.value_watches.check_tags();
                     }
                     Some(event) => {
@@ -211,6 +216,10 @@ impl Runner {
         self.value_watches.finish().await;
         // The runs still read the output of their scripts, which would otherwise receive SIGPIPE.
         running.detach_all();
+    }
+
+    fn report_drop(&self) {
+        self.telemetry.reports().set_for(DROP_LIFETIME, Source::HandlerQueue, Some(Fault::HandlerSlow));
     }
 
     fn needs_all_members(&self) -> bool {
@@ -273,6 +282,7 @@ impl Runner {
             if dropped > 0 {
                 self.telemetry.count(|agent| agent.dropped_handler_events += dropped);
                 self.drops.log(format_args!("script '{script}' is too slow: dropped its oldest event"));
+                self.report_drop();
             }
         }
     }
@@ -340,6 +350,7 @@ impl Runner {
             let start = Instant::now();
             let ended = run.execute(input_guard, serf.closed()).await;
             telemetry.record_script_run(&run.script, start.elapsed());
+            telemetry.reports().set(Source::Handler(run.script.clone()), run.fault(&ended.result));
 
             if let Cause::Event(event, _) = &job.cause
                 && let Event::Query(query) = &**event

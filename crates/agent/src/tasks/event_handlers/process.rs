@@ -9,6 +9,7 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use serfdom_agent_core::problems::Fault;
 use serfdom_client::remote::queries::{HandlerResult, HandlerStatus};
 use serfdom_support::platform::process::ProcessTree;
 use serfdom_support::shell;
@@ -86,6 +87,17 @@ impl ScriptRun {
         let result = self.result(&outcome);
         let is_response = result.status == HandlerStatus::Ok && outcome.total > 0;
         Ended { response: is_response.then(|| outcome.short_output().to_vec()), result }
+    }
+
+    /// What a run says about its handler. The exit code for a query is an answer, which its sender sees.
+    pub(super) fn fault(&self, result: &HandlerResult) -> Option<Fault> {
+        // The arguments may be secret.
+        let (program, error) = (shell::program(&self.script).to_owned(), result.reason.clone());
+        match result.exit_code {
+            Some(126 | 127) => Some(Fault::HandlerBroken { program, error }),
+            _ if result.status == HandlerStatus::Ok || self.kind == "query" => None,
+            _ => Some(Fault::HandlerFailing { program, error }),
+        }
     }
 
     fn result(&self, outcome: &Outcome) -> HandlerResult {

@@ -19,6 +19,7 @@ use ipnet::IpNet;
 use serfdom::proto::swim::Backoff;
 use serfdom::{NodeState, Serf, Status};
 use serfdom_agent_core::core::join::{join, on_one_line};
+use serfdom_agent_core::problems::{Fault, Reports, Source};
 use serfdom_config::{Config, interface};
 use serfdom_support::logging::log_limiter::LogLimiter;
 use serfdom_support::platform::concerns_one_datagram;
@@ -84,7 +85,7 @@ pub(crate) struct Discovery(JoinSet<()>);
 
 impl Discovery {
     /// Starts no task unless the configuration names a cluster to discover.
-    pub(crate) fn start(serf: &Serf, config: &Config) -> Result<Self, DiscoveryError> {
+    pub(crate) fn start(serf: &Serf, config: &Config, reports: &Reports) -> Result<Self, DiscoveryError> {
         let settings = &config.settings;
         let mut tasks = JoinSet::new();
         if settings.discover.is_empty() {
@@ -125,7 +126,8 @@ impl Discovery {
         }
         let open =
             move || any_ok(domains.iter().map(|&domain| socket::for_query(domain, interface.as_ref())));
-        let search = Search { serf: serf.clone(), service, replay: settings.replay_on_join };
+        let search =
+            Search { serf: serf.clone(), service, replay: settings.replay_on_join, reports: reports.clone() };
         tasks.spawn(search.run(open));
         Ok(Self(tasks))
     }
@@ -227,6 +229,7 @@ struct Search {
     serf: Serf,
     service: Arc<Service>,
     replay: bool,
+    reports: Reports,
 }
 
 impl Search {
@@ -235,9 +238,11 @@ impl Search {
         let mut pauses = Backoff::new(LISTEN_TIME, POLL_INTERVAL);
         while self.serf.state() == NodeState::Alive {
             let next = Instant::now() + pauses.next_pause();
-            if let Err(error) = self.search(&open).await {
-                log::error!(target: "agent.mdns", "Failed to poll for new hosts: {}", os_error(&error));
+            let error = self.search(&open).await.err().map(|error| os_error(&error));
+            if let Some(error) = &error {
+                log::error!(target: "agent.mdns", "Failed to poll for new hosts: {error}");
             }
+            self.reports.set(Source::Multicast, error.map(|error| Fault::MulticastFailing { error }));
             sleep_until(next).await;
         }
     }

@@ -317,7 +317,7 @@ fn service(serf: &Serf) -> Arc<Service> {
 }
 
 fn search(serf: &Serf) -> Search {
-    Search { serf: serf.clone(), service: service(serf), replay: false }
+    Search { serf: serf.clone(), service: service(serf), replay: false, reports: Reports::default() }
 }
 
 async fn local_socket() -> UdpSocket {

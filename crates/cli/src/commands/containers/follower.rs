@@ -50,8 +50,15 @@ pub(super) async fn follow(engine: &Engine, inventory: &watch::Sender<Inventory>
     loop {
         let Err(error) = Session::new(engine, inventory).run(&mut outage).await;
         outage.set([format!("keeping the services until the engine responds: {error}")]);
+        set_failures(inventory, outage.current().collect());
         sleep(RETRY_INTERVAL).await;
     }
+}
+
+fn set_failures(inventory: &watch::Sender<Inventory>, failures: Vec<String>) {
+    inventory.send_if_modified(|inventory| {
+        std::mem::replace(&mut inventory.failures, failures) != inventory.failures
+    });
 }
 
 enum Response {
@@ -114,6 +121,8 @@ impl<'a> Session<'a> {
                 () = sleep_until(next_inspection) => {}
             }
 
+            let failures = self.failures.values().chain([&*outage]).flat_map(Problems::current);
+            set_failures(self.inventory, failures.collect());
             if self.awaited.take_if(|awaited| awaited.is_empty()).is_some() {
                 self.inventory.send_modify(|inventory| inventory.is_complete = true);
             }

@@ -18,6 +18,8 @@ pub(super) struct Inventory {
     signals: BTreeMap<String, BTreeMap<u8, DateTime<Utc>>>,
     /// Whether all containers of one list have been inspected.
     pub(super) is_complete: bool,
+    /// Why the inventory may be out of date.
+    pub(super) failures: Vec<String>,
 }
 
 /// A labelled container that has a process.

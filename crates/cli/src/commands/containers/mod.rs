@@ -21,13 +21,14 @@ mod tests;
 use std::net::{IpAddr, SocketAddr};
 
 use serfdom_agent::command_line::{SignalKind, listen_for};
+use serfdom_client::remote::problems::ContainerReport;
 use serfdom_client::remote::{CallError, health, members};
 use tokio::sync::watch;
 
 use self::engine::Engine;
 use self::inventory::Inventory;
 use self::plan::{Plan, Wanted};
-use self::problems::Problems;
+use self::problems::{Problems, Reporter};
 use self::registrar::Registrar;
 use super::*;
 
@@ -95,8 +96,13 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
     let (sender, inventory) = watch::channel(Inventory::default());
     let registrar = Registrar::new(engine.socket(), ttl.to_std());
-    let watcher =
-        Watcher { inventory, registrar, label_problems: Problems::default(), outage: Problems::default() };
+    let watcher = Watcher {
+        engine: engine.socket().to_owned(),
+        inventory,
+        registrar,
+        label_problems: Problems::default(),
+        outage: Problems::default(),
+    };
 
     // The services outlive the command, so that its restart costs no request.
     let mut terminate = listen_for(SignalKind::Terminate).map_err(failed("Error waiting for signals"))?;
@@ -154,6 +160,7 @@ async fn print_plan(engine: &Engine, node: IpAddr, out: &mut Output) -> Result {
 
 /// The side of the command that faces the agent.
 struct Watcher {
+    engine: String,
     inventory: watch::Receiver<Inventory>,
     registrar: Registrar,
     label_problems: Problems,
@@ -174,9 +181,19 @@ impl Watcher {
         }
     }
 
+    fn report(&self, plan: &Plan) -> ContainerReport {
+        let mut report = ContainerReport::default();
+        report.engine.clone_from(&self.engine);
+        report.errors.clone_from(&self.inventory.borrow().failures);
+        report.errors.extend(plan.errors.iter().cloned().chain(self.registrar.rejections()));
+        report.warnings.clone_from(&plan.warnings);
+        report
+    }
+
     /// Keeps the services of the agent current until the connection fails.
     async fn serve(&mut self, agent: &Client, out: &mut Output) -> Result {
         let node = node_address(agent).await?;
+        let mut reporter = Reporter::default();
         loop {
             let plan = Plan::new(&self.inventory.borrow_and_update(), node);
             self.label_problems.set(plan.problems());
@@ -184,6 +201,7 @@ impl Watcher {
             loop {
                 self.registrar.apply(agent, &plan, out).await.map_err(|error| error.to_string())?;
                 self.outage.end("connected to the agent again");
+                reporter.report(agent, self.report(&plan)).await;
 
                 if timeout(AGENT_INTERVAL, self.inventory.changed()).await.is_ok() {
                     break;

@@ -261,7 +261,7 @@ impl<'a> Parser<'a> {
         } else {
             self.container.name().to_owned()
         };
-        name.replace('.', "-")
+        shortened(name.replace('.', "-"))
     }
 
     fn traefik_tags(&self) -> Result<Vec<String>> {
@@ -285,4 +285,19 @@ impl<'a> Parser<'a> {
         }
         Ok(tags)
     }
+}
+
+/// Fits a name that the user has not chosen into a DNS label, with room for a port. The hash keeps names apart.
+fn shortened(name: String) -> String {
+    const LABEL_MAX: usize = 63;
+    const KEPT: usize = LABEL_MAX - "-12345678-65535".len();
+
+    if name.len() <= LABEL_MAX {
+        return name;
+    }
+    format!(
+        "{}-{:08x}",
+        &name[..name.floor_char_boundary(KEPT)],
+        xxhash_rust::xxh64::xxh64(name.as_bytes(), 0) >> 32
+    )
 }

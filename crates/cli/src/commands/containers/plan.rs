@@ -16,7 +16,7 @@ pub(super) struct Plan {
     pub(super) services: BTreeMap<String, Wanted>,
     /// Why containers or services are left out.
     pub(super) errors: Vec<String>,
-    warnings: Vec<String>,
+    pub(super) warnings: Vec<String>,
     /// Whether a service that is not in the plan has no container.
     pub(super) is_complete: bool,
 }

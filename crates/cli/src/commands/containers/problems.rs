@@ -1,10 +1,18 @@
-//! Logs a lasting problem once.
+//! Logs a lasting problem once, and reports it to the agent for as long as it lasts.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use serfdom_agent::command_line::CollectTree;
+use serfdom_client::Client;
+use serfdom_client::remote::problems::{ContainerReport, ReportContainers};
+use serfdom_client::remote::send;
+use tokio::time::timeout;
 
 use crate::output::{escape_control, log_error};
+
+/// The agent forgets a report that is not repeated.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The problems that are in the log, and have not ended.
 #[derive(Default)]
@@ -20,11 +28,36 @@ impl Problems {
         self.0 = current;
     }
 
+    pub(super) fn current(&self) -> impl Iterator<Item = String> {
+        self.0.iter().cloned()
+    }
+
     /// Ends all problems. Logs the message if there was one.
     pub(super) fn end(&mut self, message: &str) {
         if !self.0.is_empty() {
             log_error(message);
         }
         self.0.clear();
+    }
+}
+
+/// The last report on one connection.
+#[derive(Default)]
+pub(super) struct Reporter(Option<(ContainerReport, Instant)>);
+
+impl Reporter {
+    /// Errors are ignored, because older agents lack the call, and no service depends on it.
+    pub(super) async fn report(&mut self, agent: &Client, report: ContainerReport) {
+        let is_clean = report.errors.is_empty() && report.warnings.is_empty();
+        if self
+            .0
+            .as_ref()
+            .is_some_and(|(last, time)| *last == report && (is_clean || time.elapsed() < REPEAT_INTERVAL))
+        {
+            return;
+        }
+
+        let _ = timeout(REPEAT_INTERVAL, send::<ReportContainers>(agent, &report)).await;
+        self.0 = Some((report, Instant::now()));
     }
 }

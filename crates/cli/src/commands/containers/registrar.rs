@@ -125,6 +125,10 @@ impl Registrar {
         Ok(())
     }
 
+    pub(super) fn rejections(&self) -> impl Iterator<Item = String> {
+        self.records.values().flat_map(|record| record.rejection.current())
+    }
+
     async fn services_of(&self, agent: &Client) -> Result<BTreeMap<String, Found>> {
         let mut services = BTreeMap::<_, Found>::new();
         for item in in_time(health::of_member(agent, None)).await? {

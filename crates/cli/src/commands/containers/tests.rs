@@ -227,3 +227,15 @@ proptest! {
         assert_eq!(parsed(&format!("SERVICE_TAGS={text}"), ONE).expect("valid").services[0].tags, tags);
     }
 }
+
+#[test]
+fn long_default_names_are_shortened_and_stay_different() {
+    let [a, b] = ["a", "b"].map(|project| {
+        let labels = format!(
+            "traefik.enable=true\ncom.docker.compose.service={}\ncom.docker.compose.project={project}",
+            "x".repeat(62)
+        );
+        parsed(&labels, ONE).expect("registered").services.remove(0).name
+    });
+    assert!(a != b && a.starts_with("xxx"), "{a}");
+}

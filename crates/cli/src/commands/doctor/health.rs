@@ -1,8 +1,8 @@
 //! The findings about checks, drains and services. They need no probes: the agent has them for all members.
 
 use serfdom_client::remote::CallError;
-use serfdom_client::remote::health::HealthStatus::{Drained, Failing};
 use serfdom_client::remote::health::{self, HealthItem};
+use serfdom_client::remote::problems::Problem;
 use serfdom_client::remote::services::{self, Selection, ServiceDocument};
 
 use super::*;
@@ -51,7 +51,9 @@ impl Health {
 
     /// One finding for each check, drain and service.
     pub(in crate::commands) fn findings(&self) -> Vec<Finding> {
-        self.items.iter().map(|item| item_finding(item, "")).chain(self.service_findings()).collect()
+        let problems =
+            self.items.iter().map(|item| Problem::of_item(item, "")).chain(self.service_problems());
+        problems.map(|problem| problem.finding()).collect()
     }
 
     /// The findings as text. Members share a line if the same check fails, whatever its errors.
@@ -67,32 +69,17 @@ impl Health {
                 "There are more failing checks or drains. Run `serf checks -cluster` to see them all.".into(),
             );
         }
-        for Finding { code, problem, remedy, .. } in self.service_findings() {
+        for Problem { code, problem, remedy, .. } in self.service_problems() {
             lines.push(format!("{code}: {problem} {remedy}"));
         }
         lines
     }
 
-    fn service_findings(&self) -> Vec<Finding> {
-        let finding = |code: &str, problem: String, remedy: String| Finding {
-            code: code.into(),
-            problem: problem.into(),
-            remedy: remedy.into(),
-            ..Finding::default()
-        };
-
-        let mut findings = Vec::new();
-        for ServiceDocument { name, instances, .. } in &self.unavailable {
-            let problem = format!("The service '{name}' has no available instance (0 of {instances}).");
-            let remedy = format!("`serf services {}` shows why each one is out.", argument(name, "NAME"));
-            findings.push(finding("service-unavailable", problem, remedy));
-        }
-        if self.are_services_unknown {
-            let problem = "The agent has not received the services of its cluster yet.".into();
-            let remedy = "Correct the other findings, or try again in a moment.".into();
-            findings.push(finding("services-unknown", problem, remedy));
-        }
-        findings
+    fn service_problems(&self) -> impl Iterator<Item = Problem> {
+        self.unavailable
+            .iter()
+            .map(Problem::unavailable)
+            .chain(self.are_services_unknown.then(Problem::services_unknown))
     }
 }
 
@@ -111,54 +98,8 @@ fn group_line(group: &[&HealthItem]) -> String {
         String::new()
     };
 
-    let Finding { code, problem, remedy, .. } = item_finding(group[0], &place);
+    let Problem { code, problem, remedy, .. } = Problem::of_item(group[0], &place);
     format!("{code}: {}: {problem} {remedy}", first_of(&nodes, NAMED_MAX))
-}
-
-/// `place` says which member the reason is from, if that is not clear.
-fn item_finding(item: &HealthItem, place: &str) -> Finding {
-    let check = item.check.as_deref().unwrap_or_default();
-    let shows = format!("`serf checks {}` shows its state", argument(&item.node, "NODE"));
-    let repair = format!("Repair what it tests; {shows}.");
-
-    let (code, mut problem, remedy) = match (&item.service, item.status()) {
-        (None, Some(Failing)) => {
-            ("check-failing", format!("Its check '{check}' fails, so its services get no traffic."), repair)
-        }
-        (Some(service), Some(Failing)) => {
-            ("service-failing", format!("The check '{check}' of its service '{service}' fails."), repair)
-        }
-        (None, Some(Drained)) => {
-            ("drained", "It is drained.".into(), "Run `serf drain off` on that node to put it back.".into())
-        }
-        (Some(service), Some(Drained)) => {
-            let id = argument(item.service_id.as_deref().unwrap_or_default(), "ID");
-            let command = if item.weight_override == Some(0) {
-                format!("serf services weight {id} reset")
-            } else {
-                format!("serf drain -service={id} off")
-            };
-            let remedy = format!("Run `{command}` on that node to put it back.");
-            ("service-drained", format!("Its service '{service}' is drained."), remedy)
-        }
-        (service, _) => {
-            let subject =
-                service.as_ref().map_or_else(|| "It".into(), |name| format!("Its service '{name}'"));
-            (item.status.as_str(), format!("{subject} is {}.", item.status), format!("{shows}."))
-        }
-    };
-    if !item.reason.is_empty() {
-        let kind = if item.is_failing() { "Last error" } else { "Reason" };
-        problem += &format!(" {kind}{place}: {}.", item.reason.trim_end_matches('.'));
-    }
-
-    Finding {
-        code: code.into(),
-        node: item.node.as_str().into(),
-        address: item.addr.as_str().into(),
-        problem: problem.into(),
-        remedy: remedy.into(),
-    }
 }
 
 #[cfg(test)]
@@ -192,7 +133,7 @@ mod tests {
         let mut item = failing(1, "disk");
         item.status = "asleep".into();
 
-        let finding = item_finding(&item, "");
+        let finding = Problem::of_item(&item, "");
         assert_eq!(finding.code, "asleep");
         assert_eq!(finding.problem, "It is asleep. Reason: error 1.");
     }

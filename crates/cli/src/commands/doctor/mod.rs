@@ -1,6 +1,7 @@
 //! `serf doctor`: finds faults of the network and the configuration, and prints their remedies.
 
 pub(super) mod health;
+pub(super) mod listed;
 
 use std::io::ErrorKind;
 
@@ -8,6 +9,7 @@ use serfdom::text::{logged_name, printable};
 use serfdom_agent::config::{HostNames, Kind, load};
 use serfdom_client::DialError;
 use serfdom_client::message::{DoctorResponse, Finding};
+use serfdom_client::remote::problems::{self, Problem};
 
 use self::health::Health;
 use super::agent::{CONFIG_ENV, CONFIG_FLAGS, config_sources};
@@ -21,7 +23,8 @@ pub(crate) const COMMAND: Command = Command {
         its gossip address or its name. Probing a node does not join its cluster.\n\
         The doctor finds blocked UDP and TCP ports, mismatched keys, labels and ports, duplicate names, \
         unreachable advertised addresses, dropped large packets, overloaded or flapping nodes, lost or \
-        misconfigured sites, and clock jumps and failing templates on this machine. It only tests TCP and \
+        misconfigured sites, and clock jumps. It adds what members report about themselves, such as a \
+        failing template or a rejected reload. It only tests TCP and \
         large packets in the outgoing direction, so run it at both ends.\n\
         On a terminal, or with -health, it also reports failing health checks, drains, and services with \
         no available instance.\n\
@@ -101,18 +104,46 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         }
     }
 
+    let (of_health, others): (Vec<_>, Vec<_>) =
+        request_list(flags, &address, &report).await?.into_iter().partition(listed::is_about_health);
+    let warnings = listed::merge(&mut report, &others);
+    let has_health_fault = health.has_fault() || (shows_health && !of_health.is_empty());
+
     // Released scripts rely on the exit code, whether or not they run on a terminal.
-    let is_healthy = report.findings.is_empty() && !(is_health_required && health.has_fault());
+    let is_healthy = report.findings.is_empty() && !(is_health_required && has_health_fault);
+    if shows_health {
+        listed::merge(&mut report, &of_health);
+    }
+    // They also count the findings, so warnings stay out of standard output.
+    for line in lines(&warnings) {
+        error_line(&format!("Warning: {line}"));
+    }
     let text = text(&report, &health.lines());
     report.findings.extend(health.findings());
     out.report(text, &document(&report, is_healthy));
 
-    if is_healthy && health.has_fault() {
+    if is_healthy && has_health_fault {
         note("checks and services change the exit code only with -health.");
     } else if !shows_health && !bypasses_agent(flags) {
         note("this output leaves out checks, drains and services. Add -health to include them.");
     }
     exit_code(is_healthy)
+}
+
+/// The problems of all members, or of the one with this name or address. Empty without an agent that answers.
+async fn request_list(flags: &Flags, member: &str, report: &DoctorResponse) -> Result<Vec<Problem>> {
+    let agent_address = connect::agent_address(flags);
+    let is_agent_down =
+        report.examined == 0 && report.findings.iter().any(|it| it.address == agent_address.as_str());
+    if bypasses_agent(flags) || is_agent_down {
+        return Ok(Vec::new());
+    }
+
+    let agent = connect_to_read(flags).await?;
+    let mut list =
+        services::request("Error retrieving the problems", problems::list(&agent)).await?.unwrap_or_default();
+    list.retain(|problem| member.is_empty() || problem.node == member || problem.address == member);
+    Ok(list)
 }
 
 async fn request_health(flags: &Flags, address: &str) -> Result<Health> {
@@ -123,7 +154,7 @@ async fn request_health(flags: &Flags, address: &str) -> Result<Health> {
 }
 
 /// The container image sets SERF_CONFIG_ENV for its agent, so only the flag itself bypasses the agent.
-fn bypasses_agent(flags: &Flags) -> bool {
+pub(super) fn bypasses_agent(flags: &Flags) -> bool {
     !config_sources(flags).files.is_empty() || flags.given("config-env") == Some(true.into())
 }
 
@@ -177,12 +208,13 @@ pub(super) async fn examine_with_agent(flags: &Flags, address: &str) -> Result<D
     }
 }
 
-/// One line for each fault, and a summary. Nodes with the same fault share a line.
-pub(super) fn text(report: &DoctorResponse, health_lines: &[String]) -> String {
+/// One line for each fault. Nodes with the same fault share a line.
+pub(super) fn lines(findings: &[Finding]) -> Vec<String> {
     let mut groups: Vec<(&Finding, Vec<String>)> = Vec::new();
-    for finding in &report.findings {
+    for finding in findings {
         let node = match finding.node.as_bytes() {
             b"" => finding.address.to_string(),
+            name if finding.address.is_empty() => logged_name(name),
             name => format!("{} ({})", logged_name(name), finding.address),
         };
         match groups.iter_mut().find(|(first, _)| first.problem == finding.problem) {
@@ -190,9 +222,19 @@ pub(super) fn text(report: &DoctorResponse, health_lines: &[String]) -> String {
             None => groups.push((finding, vec![node])),
         }
     }
+
+    let line = |(Finding { code, problem, remedy, .. }, nodes): &(&Finding, Vec<String>)| {
+        printable(&format!("{code}: {}: {problem} {remedy}", first_of(nodes, NAMED_MAX)))
+    };
+    groups.iter().map(line).collect()
+}
+
+/// The lines of the findings, and a summary.
+pub(super) fn text(report: &DoctorResponse, health_lines: &[String]) -> String {
+    let groups = lines(&report.findings);
     let mut text = String::new();
-    for (Finding { code, problem, remedy, .. }, nodes) in &groups {
-        text += &(printable(&format!("{code}: {}: {problem} {remedy}", first_of(nodes, NAMED_MAX))) + "\n");
+    for line in &groups {
+        text.extend([line, "\n"]);
     }
     for line in health_lines {
         text += &(printable(line) + "\n");

@@ -339,6 +339,12 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         self.inner.problems.list()
     }
 
+    /// Whether the last write of a file has failed. Unlike [`Serf::data_dir_problems`], it doesn't touch the disk.
+    #[doc(hidden)]
+    pub fn has_failing_disk(&self) -> bool {
+        self.inner.problems.has_failure()
+    }
+
     /// Waits until the node has stopped, because of a [`Serf::shutdown`] or a fault.
     ///
     /// # Cancel safety

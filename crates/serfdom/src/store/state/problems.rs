@@ -35,6 +35,10 @@ impl Problems {
         self.failures.push(failure);
     }
 
+    pub(crate) fn has_failure(&self) -> bool {
+        self.failures.iter().any(|failure| failure.get().is_some())
+    }
+
     /// Each text has a path and a remedy.
     pub(crate) fn list(&self) -> Vec<String> {
         let mut files = Vec::new();

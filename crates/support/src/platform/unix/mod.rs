@@ -13,7 +13,7 @@ use std::io;
 
 use futures_util::stream;
 use futures_util::stream::Stream;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::signal::unix;
 
 use super::SignalKind;
@@ -38,4 +38,10 @@ pub(super) fn signals(kind: SignalKind) -> io::Result<impl Stream<Item = ()>> {
 pub(super) fn ignore_unused_signals() -> io::Result<()> {
     // Tokio keeps a handler installed after its listener is dropped.
     [Signal::USR2, Signal::XFSZ].into_iter().try_for_each(|signal| listen(signal).map(drop))
+}
+
+/// Sends SIGHUP to a process.
+pub fn hang_up(process: u32) -> io::Result<()> {
+    let pid = i32::try_from(process).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
+    Ok(kill_process(pid, Signal::HUP)?)
 }

@@ -44,16 +44,12 @@ pub fn limit() -> usize {
     limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
 }
 
-/// Logs a warning if this number of connections may need more open files than the limit allows.
-pub fn check_limit(connections: usize) {
+/// Returns a warning if this number of connections may need more open files than the limit allows.
+pub fn check_limit(connections: usize) -> Option<String> {
     let limit = limit();
     let needed = RESERVED + connections;
 
-    if limit < needed {
-        let remedy = "raise it (`ulimit -n`, or LimitNOFILE= in a unit), or lower 'gossip.max_streams'";
-        log::warn!(
-            target: "agent",
-            "the limit of open files is {limit}, but {needed} may be needed: {remedy}"
-        );
-    }
+    let remedy = "raise it (`ulimit -n`, or LimitNOFILE= in a unit), or lower 'gossip.max_streams'";
+    (limit < needed)
+        .then(|| format!("the limit of open files is {limit}, but {needed} may be needed: {remedy}"))
 }

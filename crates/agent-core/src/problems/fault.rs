@@ -1,9 +1,11 @@
-//! The faults that `serf doctor` tells apart, with their texts. `docs/reference/diagnostics.md` lists the codes.
+//! The faults that the agent and `serf doctor` tell apart, with their texts. `docs/reference/diagnostics.md` lists the codes.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use serfdom_client::message::Finding;
+use serfdom_client::remote::problems::{Problem, Severity};
+use serfdom_support::text::lossy;
 
 const SAME_KEY: &str = "Set the same 'encrypt_key' on both nodes, or compare `serf keys -list`.";
 const SAME_LABEL: &str = "Set the same 'gossip.label' on both nodes.";
@@ -14,25 +16,78 @@ const RESOLVE_FOREIGN: &str =
 const SET_SITE: &str =
     "Set 'site' on that node, or give it a tag named site if its agent has no such setting.";
 const ADVERTISE_THERE: &str = "Set -advertise on that node to an address that all members can reach.";
+const RENEW: &str = "Renew it. The agent loads the new files by itself.";
+const UNTIL_NEXT_RUN: &str = "This clears after a successful run, or a reload.";
 
 /// Defines [`Fault`] from rows of `VARIANT: CODE, PROBLEM, REMEDY;`. The texts are format strings.
 macro_rules! faults {
     ($($name:ident $({ $($field:ident: $type:ty),* })?: $code:literal, $problem:literal, $remedy:literal;)*) => {
         /// A fault of a peer, of the path to it, or of the local node. `ago` is in seconds.
-        #[derive(Debug, PartialEq, Eq)]
-        pub(super) enum Fault { $($name $({ $($field: $type),* })?,)* }
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub enum Fault { $($name $({ $($field: $type),* })?,)* }
 
         impl Fault {
-            /// Describes the fault. The problem is a sentence about `node`, whose name may be empty.
-            pub(super) fn finding(&self, node: &[u8], address: impl ToString) -> Finding {
+            fn texts(&self) -> Problem {
                 let (code, problem, remedy) = match self {
                     $(Self::$name $({ $($field),* })? => ($code, format!($problem), format!($remedy)),)*
                 };
-                let (node, address) = (node.into(), address.to_string().into());
-                Finding { code: code.into(), node, address, problem: problem.into(), remedy: remedy.into() }
+                Problem::new(code, problem, remedy)
             }
         }
     };
+}
+
+impl Fault {
+    /// Describes the fault in a sentence about `node`, whose name may be empty.
+    pub(crate) fn problem(&self, node: &[u8], address: impl ToString) -> Problem {
+        let mut problem = self.texts();
+        problem.node = lossy(node);
+        problem.address = address.to_string();
+        problem.severity = self.severity();
+        if let Self::ServiceGone { service, .. } = self {
+            problem.service = Some(service.clone());
+        }
+        problem
+    }
+
+    pub(crate) fn finding(&self, node: &[u8], address: impl ToString) -> Finding {
+        Finding { node: node.into(), ..self.problem(node, address).finding() }
+    }
+
+    /// A warning is a risk, or something that is over. Either way, the cluster works now.
+    pub(crate) fn severity(&self) -> Severity {
+        match self {
+            Self::Stalled { .. }
+            | Self::ClockJumped { .. }
+            | Self::RestartNeeded { .. }
+            | Self::RestartFailed { .. }
+            | Self::CertificateExpiring { .. }
+            | Self::OpenCommandPort { .. }
+            | Self::Setup { .. }
+            | Self::HandlerFailing { .. }
+            | Self::HandlerSlow
+            | Self::MetricsUnsent { .. }
+            | Self::ContainerLabels { .. }
+            | Self::InvalidTag { .. } => Severity::Warning,
+            _ => Severity::Error,
+        }
+    }
+
+    /// The fault as other members and limited tokens see it. An error can quote a file, a value or a command.
+    pub(crate) fn without_secrets(mut self) -> Self {
+        if let Self::TemplateFailing { error, .. }
+        | Self::ReloadRejected { error }
+        | Self::NextStartFails { error }
+        | Self::RestartFailed { error }
+        | Self::JoinFailing { error }
+        | Self::Setup { error }
+        | Self::Containers { error, .. }
+        | Self::ContainerLabels { error, .. } = &mut self
+        {
+            "`serf status` on that machine has the details".clone_into(error);
+        }
+        self
+    }
 }
 
 faults! {
@@ -140,6 +195,8 @@ faults! {
         "Start those members. If they are gone for good, run `serf force-leave NAME` for each, or `serf kv accept` once.";
     ValuesLag { seconds: u64 }: "values-behind", "It has failed to fetch newer shared values for {seconds}s.",
         "Allow TCP to the gossip port of the members, and compare `serf kv status` on both sides.";
+    ValuesStuck: "values-behind", "It keeps failing to fetch newer shared values.",
+        "Run `serf doctor` on that machine, which tests the way to its peers.";
     ValuesFull { used: usize, max: usize, unit: &'static str }: "values-full",
         "The shared values use {used} of {max} {unit}.",
         "Delete values that are no longer needed. `serf kv status` shows how full the store is.";
@@ -180,4 +237,51 @@ faults! {
         "The template for {file} fails{place}: {error}.", "{remedy}";
     DataDir { problem: String }: "data-dir", "Its data directory has a fault: {problem}.",
         "Run `serf doctor` again afterwards.";
+    WriteFailed { what: &'static str, error: String }: "write-failed", "It cannot store {what}: {error}.",
+        "Check the free space and the permissions of that directory, and then repeat your last change.";
+    NoState: "values-off", "It exchanges neither values nor services, because its tags are too long or its protocol is old.",
+        "Shorten its tags, or remove the setting 'protocol'.";
+    MemberDown { state: &'static str, name: String }: "member-down", "It is {state}.",
+        "`serf history {name}` shows what happened. If it is gone for good, run `serf force-leave {name}`.";
+    ServiceGone { service: String, name: String }: "service-gone", "It has left, and had the last instance of '{service}'.",
+        "Start it again. If you have retired the service, run `serf force-leave -prune {name}`.";
+    InvalidTag { text: String }: "invalid-tag", "Its {text}.", "Change the tag in its configuration, or with `serf tags` there.";
+    JoinFailing { error: String }: "join-failing", "It is alone, and cannot join its cluster: {error}.",
+        "Run `serf doctor`, which probes the addresses of 'retry_join'.";
+    MulticastFailing { error: String }: "mdns-failing", "It cannot search for members with multicast DNS: {error}.",
+        "Check that its network interface is up and allows multicast, or use 'retry_join' instead of 'discover'.";
+    KeysLocked: "keys-locked", "Its keys are locked, because a rotation that excludes members was interrupted.",
+        "Repeat the `serf keys -rotate -exclude` or `serf revoke` that began it.";
+    ReloadRejected { error: String }: "reload-rejected", "Its last reload was rejected: {error}.",
+        "Fix the configuration and run `serf reload` on that machine, or its next start may fail.";
+    NextStartFails { error: String }: "next-start-fails", "It runs, but its next start will fail: {error}.",
+        "Fix that, and run `serf reload` on that machine.";
+    RestartNeeded { keys: String }: "restart-needed", "It needs a restart to apply changes to: {keys}.",
+        "Run `serf restart` on that machine.";
+    RestartFailed { error: String }: "restart-failed", "Its last restart went back to the old binary: {error}.",
+        "Fix that, and run `serf restart` on that machine.";
+    CertificateExpired { file: String, date: String }: "certificate-expired", "Its TLS certificate {file} expired at {date}.",
+        "{RENEW}";
+    CertificateExpiring { file: String, date: String }: "certificate-expiring", "Its TLS certificate {file} expires at {date}.",
+        "{RENEW}";
+    CertificateEarly { file: String, date: String }: "certificate-invalid", "Its TLS certificate {file} is not valid before {date}.",
+        "Check the clocks of that machine and of the issuer.";
+    CertificateUnusable { error: String, remedy: &'static str }: "certificate-invalid",
+        "It keeps its old TLS certificate, because the new files don't load: {error}.", "To fix it, {remedy}.";
+    OpenCommandPort { port: u16 }: "rpc-open", "Its command port {port} is open to the network, and needs no token.",
+        "Set 'rpc_auth', or set 'rpc_addr' to 127.0.0.1:{port}.";
+    Setup { error: String }: "setup", "Its setup needs attention: {error}.", "Then reload or restart the agent.";
+    HandlerBroken { program: String, error: String }: "handler-broken", "Its event handler {program} cannot run: {error}.",
+        "Check that the commands in it exist and are executable. {UNTIL_NEXT_RUN}";
+    HandlerFailing { program: String, error: String }: "handler-failing", "Its event handler {program} failed the last time: {error}.",
+        "`serf monitor -log-level=debug` on that machine shows the output of each run. {UNTIL_NEXT_RUN}";
+    HandlerSlow: "handler-slow", "Its event handlers are too slow, so it has dropped events.",
+        "Its log names the script. Speed it up, or set 'event_handler_timeout'.";
+    MetricsUnsent { collector: String, error: String }: "metrics-unsent", "It cannot send metrics to {collector}: {error}.",
+        "Start that collector, or correct its address.";
+    Containers { subject: String, error: String }: "containers-failing", "`serf containers` reports: {subject}: {error}.",
+        "Fix that. `serf containers -dry` on that machine checks the engine and all labels.";
+    ContainerLabels { subject: String, error: String }: "container-labels", "`serf containers` warns of {subject}: {error}.",
+        "Correct its labels, and check them with `serf containers -dry` on that machine.";
+    MoreProblems { count: usize }: "more-problems", "It has {count} more problem(s).", "Run `serf status` on that machine.";
 }

@@ -1,0 +1,114 @@
+//! The one list of problems: what this agent sees of the cluster, and what each member says about itself.
+
+mod announcement;
+pub(super) mod own;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serfdom::proto::trees::CollectTree;
+use serfdom::{Name, Status};
+use serfdom_client::remote::problems::Problem;
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::service::shell_word;
+use serfdom_support::confirmation::unlisted_absent;
+use tokio::sync::Mutex;
+use tokio::task::{JoinError, spawn_blocking};
+
+use super::Core;
+use super::catalog::warnings::tag_warning;
+use super::trust::admitted;
+use crate::doctor::known;
+use crate::history::CheckErrors;
+use crate::model::document::service_documents;
+use crate::problems::Fault;
+
+impl Core {
+    /// The current problems, errors first. It sends nothing and doesn't wait for the cluster.
+    pub(crate) async fn problems(self: &Arc<Self>, errors: CheckErrors) -> Result<Vec<Problem>, JoinError> {
+        /// One list at a time limits the threads and the memory.
+        static LISTING: Mutex<()> = Mutex::const_new(());
+
+        self.review_disk().await;
+        let listing = LISTING.lock().await;
+        let mut observations = self.observations();
+        if errors != CheckErrors::Included {
+            observations.reported = observations.reported.into_iter().map(Fault::without_secrets).collect();
+        }
+        let (core, catalog) = (self.clone(), self.catalog.current().await);
+
+        spawn_blocking(move || {
+            let _listing = listing;
+            let mut all = core.service_problems(&catalog);
+            all.extend(core.member_problems(&catalog));
+            for mut item in core.health_problems(errors)().into_iter().filter(|item| !item.is_drain()) {
+                if errors == CheckErrors::Omitted {
+                    item.reason.clear();
+                }
+                all.push(Problem::of_item(&item, ""));
+            }
+            all.extend(known::problems(&core.serf, &core.telemetry, &core.catalog.locality(), observations));
+
+            let (mut problems, warnings): (Vec<_>, Vec<_>) = all.into_iter().partition(Problem::is_error);
+            problems.extend(warnings);
+            problems
+        })
+        .await
+    }
+
+    fn service_problems(&self, catalog: &Catalog) -> Vec<Problem> {
+        if !catalog.serves_services() {
+            return vec![Problem::services_unknown()];
+        }
+
+        let services = service_documents(&catalog.instances(|_, _| true));
+        let mut problems: Vec<_> =
+            services.iter().filter(|it| it.available == 0).map(Problem::unavailable).collect();
+
+        let mut named: BTreeSet<String> = services.into_iter().map(|service| service.name).collect_tree();
+        for (service, member) in self.history.departed_services() {
+            if named.insert(service.clone()) {
+                problems
+                    .push(self.problem_of(&member, &Fault::ServiceGone { service, name: argument(&member) }));
+            }
+        }
+        problems
+    }
+
+    fn member_problems(&self, catalog: &Catalog) -> Vec<Problem> {
+        let down =
+            |name: &Name, state| self.problem_of(name, &Fault::MemberDown { state, name: argument(name) });
+
+        let mut problems: Vec<_> =
+            unlisted_absent(&self.serf).iter().map(|name| down(name, "absent")).collect();
+        for (member, condition) in self.serf.conditions() {
+            match member.status {
+                Status::Failed => problems.push(down(&member.name, "down")),
+                Status::Alive if condition.is_unreachable => problems.push(down(&member.name, "unreachable")),
+                Status::Alive if member.name != *self.name() => {
+                    let announced = announcement::read(&self.serf, &member);
+                    if !announced.is_empty() && admitted(&self.serf, member).is_some() {
+                        problems.extend(announced);
+                    }
+                }
+                _ => {}
+            }
+        }
+
+        for node in catalog.nodes().filter(|node| node.is_alive()) {
+            let warning = node.tags.iter().find_map(|(key, value)| tag_warning(key, value));
+            problems.extend(warning.map(|text| self.problem_of(&node.id, &Fault::InvalidTag { text })));
+        }
+        problems
+    }
+
+    fn problem_of(&self, name: &Name, fault: &Fault) -> Problem {
+        let address = self.serf.member(name).map(|member| member.addr.to_string());
+        fault.problem(name.as_bytes(), address.unwrap_or_default())
+    }
+}
+
+/// A member chooses its name, so a suggested command has it only if no shell would interpret it.
+fn argument(name: &Name) -> String {
+    shell_word(&name.to_string(), "NAME").to_owned()
+}

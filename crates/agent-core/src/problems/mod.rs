@@ -1,0 +1,146 @@
+//! The lasting faults of this agent. Each part reports its own, and withdraws them when their cause ends.
+//!
+//! `core/problems` adds what follows from the state of the node, tells the other members, and builds the cluster's list.
+
+mod fault;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tokio::sync::Notify;
+
+pub use self::fault::Fault;
+
+/// How often an active node looks for faults that no part reports.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Who has reported some faults. A report replaces the last one from its source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    Start,
+    /// The warnings about the configuration that the agent runs with.
+    Configuration,
+    Reload,
+    Certificate,
+    Join,
+    Multicast,
+    DataDir,
+    /// The writer of this content.
+    Write(&'static str),
+    Collector(String),
+    /// The event handler with this script.
+    Handler(Arc<str>),
+    HandlerQueue,
+    Containers {
+        token: Option<String>,
+        engine: String,
+    },
+}
+
+/// Clones share the reports.
+#[derive(Clone, Default)]
+pub struct Reports(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    review: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    reports: Vec<Report>,
+    reviewed: Option<Instant>,
+}
+
+struct Report {
+    source: Source,
+    faults: Vec<Fault>,
+    expires: Option<Instant>,
+}
+
+impl Reports {
+    pub fn set(&self, source: Source, faults: impl IntoIterator<Item = Fault>) {
+        self.replace(Report { source, faults: Vec::from_iter(faults), expires: None });
+    }
+
+    /// For a source that cannot tell when the cause ends, and repeats its report instead.
+    pub fn set_for(&self, lifetime: Duration, source: Source, faults: impl IntoIterator<Item = Fault>) {
+        self.replace(Report {
+            source,
+            faults: Vec::from_iter(faults),
+            expires: Some(Instant::now() + lifetime),
+        });
+    }
+
+    pub fn clear(&self, is_cleared: fn(&Source) -> bool) {
+        self.state().reports.retain(|report| !is_cleared(&report.source));
+        self.0.review.notify_one();
+    }
+
+    pub(crate) fn count_sources(&self, is_counted: impl Fn(&Source) -> bool) -> usize {
+        self.current().reports.iter().filter(|report| is_counted(&report.source)).count()
+    }
+
+    /// The oldest first.
+    pub(crate) fn faults(&self) -> Vec<Fault> {
+        self.current().reports.iter().flat_map(|report| report.faults.clone()).collect()
+    }
+
+    /// Call it whenever the node is awake. That way, the reviews need no timer of their own.
+    pub(crate) fn tick(&self) {
+        let mut state = self.state();
+        if state.reviewed.is_none_or(|time| time.elapsed() >= REVIEW_INTERVAL) {
+            state.reviewed = Some(Instant::now());
+            self.0.review.notify_one();
+        }
+    }
+
+    /// Waits until a report has changed, or a review is due. Only one task may wait.
+    pub(crate) async fn next_review(&self) {
+        self.0.review.notified().await;
+    }
+
+    fn replace(&self, report: Report) {
+        let reports = &mut self.current().reports;
+        let position = reports.iter().position(|old| old.source == report.source);
+        if position.map_or(&[][..], |at| &reports[at].faults) != report.faults {
+            self.0.review.notify_one();
+        }
+
+        match position {
+            Some(at) => reports[at] = report,
+            None => reports.push(report),
+        }
+    }
+
+    fn current(&self) -> MutexGuard<'_, State> {
+        let (mut state, now) = (self.state(), Instant::now());
+        state
+            .reports
+            .retain(|report| !report.faults.is_empty() && report.expires.is_none_or(|end| now < end));
+        state
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn report_replaces_only_that_of_its_source_and_can_expire() {
+        let reports = Reports::default();
+        reports.set(Source::Start, [Fault::KeysLocked]);
+        reports.set(Source::Join, [Fault::NoState]);
+        reports.set(Source::Start, [Fault::HandlerSlow]);
+        assert_eq!(reports.faults(), [Fault::HandlerSlow, Fault::NoState]);
+
+        reports.set(Source::Start, None);
+        reports.set_for(Duration::ZERO, Source::Join, [Fault::NoState]);
+        assert_eq!(reports.count_sources(|_| true), 0);
+    }
+}

@@ -1,0 +1,142 @@
+//! `serf reload`: makes the agent read its configuration again, and prints the result.
+
+use serfdom_agent::command_line::hang_up;
+use serfdom_agent::config::{HostNames, Loaded, RpcAddress, load};
+use serfdom_client::remote::reload::{Reload, ReloadReport};
+use serfdom_client::remote::{CallError, send};
+
+use super::agent::{CONFIG_ENV, CONFIG_FLAGS, config_sources};
+use super::*;
+
+pub(crate) const COMMAND: Command = Command {
+    name: "reload",
+    synopsis: "Apply changes to the configuration files",
+    about: "Make the local agent read its configuration again, and print what changed. If the configuration \
+        has an error, you see why, and the agent keeps running with its old settings.\n\
+        The agent always reads the files that it was started with. The -config flags only let this command \
+        look up the agent's address and token in them, which is what a service manager needs.",
+    flags: &[
+        CONFIG_FLAGS[0],
+        CONFIG_FLAGS[1],
+        CONFIG_ENV,
+        Flag::integer("pid").help(
+            "Reload only the agent with this process ID, and fall back to SIGHUP if it cannot be reached, \
+             for example because you have just changed its address or token.",
+        ),
+        FORMAT,
+    ],
+    has_trailing_flags: true,
+    document: r#"{
+  "changed": ["services: added web"], "errors": [], "next_start_errors": [], "restart_for": ["bind"], "warnings": []
+}"#,
+    output: "`restart_for` lists the settings that have changed, but only take effect at a restart. \
+        `next_start_errors` don't affect the running agent, but will stop its next start.",
+    failure: "The configuration has an error, or the agent could not be reached.",
+    examples: &[
+        ("serf reload", "Apply the files as they are now."),
+        ("serf reload -config-dir=/etc/serf", "Take the agent's address and token from its configuration."),
+    ],
+    run: |flags, out| block_on(run(flags, out)),
+    ..Command::PLAIN
+};
+
+async fn run(flags: &Flags, out: &mut Output) -> Result {
+    if !flags.arguments.is_empty() {
+        return Err(Failure::Usage(
+            "The command takes no arguments. Run `serf reload` on the agent's machine.".into(),
+        ));
+    }
+    let process = u32::try_from(flags.integer("pid")).ok().filter(|id| *id > 0);
+    if process.is_none() && flags.given("pid").is_some() {
+        return Err(Failure::Usage("-pid must be the process ID of an agent.".into()));
+    }
+
+    if doctor::bypasses_agent(flags)
+        && ["rpc-addr", "rpc-auth", "rpc-auth-file"].iter().any(|name| flags.given(name).is_some())
+    {
+        return Err(Failure::Usage(
+            "Name the agent either with the -config flags or with the -rpc flags.".into(),
+        ));
+    }
+
+    let loaded = doctor::bypasses_agent(flags).then(|| load(&config_sources(flags), HostNames::Resolve));
+    let report = match (request(flags, loaded.as_ref(), process).await, process) {
+        (Err(Failure::Message(error)), Some(process)) => return signal(process, &error, loaded.as_ref()),
+        (result, _) => result?,
+    };
+
+    out.report(text(&report), &report);
+    exit_code(report.errors.is_empty() && report.next_start_errors.is_empty())
+}
+
+async fn request(flags: &Flags, loaded: Option<&Loaded>, process: Option<u32>) -> Result<ReloadReport> {
+    let agent = match loaded {
+        Some(loaded) => connect_as_configured(flags, loaded).await?,
+        None => connect(flags).await?,
+    };
+
+    let response = timeout(TIMEOUT, send::<Reload>(&agent, &process)).await;
+    match response
+        .map_err(|_| format!("Error: the agent is still reading its files after {TIMEOUT:?}; see its log"))?
+    {
+        Ok(Some(report)) => Ok(report),
+        Ok(None) => Err("Error: another agent listens at this address".into()),
+        Err(error) if matches!(error, CallError::Unsupported) || error.is_unknown_call() => {
+            Err("Error: this agent is too old for `serf reload`, and only reloads at SIGHUP".into())
+        }
+        Err(error) => Err(failed("Error reloading")(error)),
+    }
+}
+
+async fn connect_as_configured(flags: &Flags, loaded: &Loaded) -> Result<Client> {
+    // A file that doesn't parse may have the address, and the default may belong to another agent.
+    if let Some(error) = loaded.error().filter(|_| flags.given("pid").is_none()) {
+        return Err(escape_control(format!("Error in the configuration: {error}")).into());
+    }
+
+    let address = match &loaded.config.rpc_addr {
+        RpcAddress::Tcp(address) => address.to_string(),
+        RpcAddress::Unix(path) => format!("unix:{}", path.display()),
+    };
+    let connection = Client::connect(&address, loaded.config.settings.rpc_auth.as_str()).await;
+    connection.map_err(failed("Error connecting to Serf agent"))
+}
+
+/// A signal has no reply, so the result is that of this command's own look at the files.
+fn signal(process: u32, cause: &str, loaded: Option<&Loaded>) -> Result {
+    hang_up(process)
+        .map_err(|error| format!("{cause}\nError signalling process {process}: {}", os_error(&error)))?;
+    error_line(&format!("Note: sent SIGHUP instead, so the agent's log has the result. {cause}"));
+
+    match loaded.and_then(Loaded::error) {
+        Some(error) => Err(escape_control(format!("Error in the configuration: {error}")).into()),
+        None => Ok(()),
+    }
+}
+
+fn text(report: &ReloadReport) -> String {
+    let mut lines = Vec::new();
+    for (label, texts) in [
+        ("Changed", &report.changed),
+        ("Warning:", &report.warnings),
+        ("Error:", &report.errors),
+        ("Error: the next start will fail:", &report.next_start_errors),
+    ] {
+        lines.extend(texts.iter().map(|text| escape_control(format!("{label} {text}"))));
+    }
+    if !report.restart_for.is_empty() {
+        lines.push(escape_control(format!(
+            "Restart the agent to apply changes to: {}",
+            report.restart_for.join(", ")
+        )));
+    }
+
+    let verdict = match (report.errors.is_empty(), report.changed.is_empty()) {
+        (true, false) => "Reloaded.",
+        (true, true) => "Reloaded. The agent's settings are the same as before.",
+        (false, false) => "The reload was partly rejected.",
+        (false, true) => "The reload was rejected, and the agent keeps its old settings.",
+    };
+    lines.push(verdict.to_owned());
+    lines.join("\n")
+}
