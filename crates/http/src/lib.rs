@@ -23,6 +23,7 @@ mod members;
 mod openapi_tests;
 mod page;
 mod parameters;
+mod problems;
 mod queries;
 mod rejection;
 pub mod rights;

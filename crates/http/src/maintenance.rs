@@ -1,23 +1,30 @@
-//! `/v1/members/{name}/drain`: the drain of any member, or of one of its services.
+//! `/v1/members/{name}`: drains any member, sets the weights of its services, and removes it when it is gone.
 
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::http::StatusCode;
-use axum::routing::put;
+use axum::routing::{delete, put};
 use axum::{Json, Router};
 use axum_extra::extract::Query;
-use serde::Deserialize;
-use serfdom_client::remote::maintenance::{DrainMember, ErrorKind, MaintenanceError};
-use serfdom_client::remote::wire::{MaintenanceCall, MemberDrain};
-use utoipa::IntoParams;
+use serde::{Deserialize, Serialize};
+use serfdom::{Name, Status};
+use serfdom_agent_core::core::Removal;
+use serfdom_agent_core::operations::agent::ForceLeave;
+use serfdom_client::remote::maintenance::{DrainMember, ErrorKind, MaintenanceError, SetWeight};
+use serfdom_client::remote::wire::{MaintenanceCall, MemberDrain, MemberWeight};
+use serfdom_support::text::quote;
+use utoipa::{IntoParams, ToSchema};
 
 use crate::connection::Context;
-use crate::error::{ApiError, ApiResult, failed};
+use crate::error::{ApiError, ApiResult, bad_request, failed};
 use crate::local::{Drain, require_empty};
-use crate::parameters::not_empty;
+use crate::parameters::{not_empty, switch};
 
 pub(crate) fn routes() -> Router {
-    Router::new().route("/v1/members/{name}/drain", put(drain_member).delete(undrain_member))
+    Router::new()
+        .route("/v1/members/{name}/drain", put(drain_member).delete(undrain_member))
+        .route("/v1/members/{name}/weight", put(set_weight).delete(reset_weight))
+        .route("/v1/members/{name}", delete(remove_member))
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -78,6 +85,125 @@ async fn apply(cx: &Context, member: &str, drain: MemberDrain) -> ApiResult<Json
     let call = MaintenanceCall { member: Some(member.to_owned()), body: drain };
     let warning = cx.access().run::<DrainMember>(call).await.map_err(failed)?.map_err(api_error)?;
     Ok(Json(Drain { drained, warning }))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct WeightParameters {
+    /// The ID of one service of the member.
+    service: String,
+    /// The share of the traffic, relative to the other instances. 0 takes the instance out of rotation.
+    #[param(maximum = 65535)]
+    weight: u16,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct ResetParameters {
+    /// The ID of one service of the member.
+    service: String,
+}
+
+/// The weight of an instance after a change.
+#[derive(Serialize, ToSchema)]
+struct InstanceWeight {
+    /// The weight that the instance has now.
+    weight: u16,
+    /// Why a restart undoes the change, if it does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
+}
+
+/// Set the weight of an instance
+///
+/// The weight overrides the one in the service's definition until you reset it. The errors are the same as for a drain.
+#[utoipa::path(put, path = "/v1/members/{name}/weight", params(MemberName, WeightParameters),
+    responses((status = 200, description = "The instance has the weight.", body = InstanceWeight)))]
+async fn set_weight(
+    cx: Context,
+    Path(MemberName { name }): Path<MemberName>,
+    Query(WeightParameters { service, weight }): Query<WeightParameters>,
+    body: Bytes,
+) -> ApiResult<Json<InstanceWeight>> {
+    require_empty(&body, "give 'service' and 'weight' in the URL")?;
+    apply_weight(&cx, name, MemberWeight { service, weight: Some(weight) }).await
+}
+
+/// Reset the weight of an instance
+///
+/// The instance goes back to the weight in its definition. The errors are the same as for a drain.
+#[utoipa::path(delete, path = "/v1/members/{name}/weight", params(MemberName, ResetParameters),
+    responses((status = 200, description = "The instance has its own weight again.", body = InstanceWeight)))]
+async fn reset_weight(
+    cx: Context,
+    Path(MemberName { name }): Path<MemberName>,
+    Query(ResetParameters { service }): Query<ResetParameters>,
+    body: Bytes,
+) -> ApiResult<Json<InstanceWeight>> {
+    require_empty(&body, "give 'service' in the URL")?;
+    apply_weight(&cx, name, MemberWeight { service, weight: None }).await
+}
+
+async fn apply_weight(cx: &Context, member: String, change: MemberWeight) -> ApiResult<Json<InstanceWeight>> {
+    if change.service.is_empty() {
+        return Err(bad_request("'service' is empty; give the ID of one service of the member"));
+    }
+
+    let call = MaintenanceCall { member: Some(member), body: change };
+    let applied = cx.access().run::<SetWeight>(call).await.map_err(failed)?.map_err(api_error)?;
+    Ok(Json(InstanceWeight { weight: applied.weight, warning: applied.warning }))
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+struct RemovalParameters {
+    /// Also remove the member from the member list right away. The value may be left out.
+    #[serde(deserialize_with = "switch")]
+    #[param(value_type = Option<String>, pattern = "^(true|false)?$")]
+    prune: bool,
+}
+
+/// Remove a member that is gone for good
+///
+/// Like `serf force-leave`, this marks the member as left, so the others stop waiting for it. The status is 404 if the
+/// member is unknown, and 409 if it is alive or still leaving.
+#[utoipa::path(delete, path = "/v1/members/{name}", params(MemberName, RemovalParameters),
+    responses((status = 204, description = "The member has left.")))]
+async fn remove_member(
+    cx: Context,
+    Path(MemberName { name }): Path<MemberName>,
+    Query(RemovalParameters { prune }): Query<RemovalParameters>,
+    body: Bytes,
+) -> ApiResult<StatusCode> {
+    require_empty(&body, "give 'prune' in the URL")?;
+    let name = Name::from(name);
+    require_gone(&cx, &name)?;
+
+    let removal = if prune { Removal::Prune } else { Removal::Keep };
+    cx.access().run::<ForceLeave>((name, removal)).await.map_err(failed)?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// A running member would drop out of rotation for a moment, and then come back.
+fn require_gone(cx: &Context, name: &Name) -> ApiResult<()> {
+    let node = cx.core().node();
+    let quoted = quote(name.as_bytes());
+
+    match node.member(name).map(|member| member.status) {
+        Some(Status::Failed | Status::Left) => Ok(()),
+        Some(status) => {
+            let remedy = "stop its agent, and wait until it is listed as failed or left";
+            Err((StatusCode::CONFLICT, format!("the member {quoted} is {status}; {remedy}")))
+        }
+        // After a restart, the agent can wait for a member that it no longer lists.
+        None if node.absent_members().contains(name) => Ok(()),
+        None => {
+            Err((StatusCode::NOT_FOUND, format!("unknown member {quoted}; GET /v1/members lists the names")))
+        }
+    }
 }
 
 fn api_error(error: MaintenanceError) -> ApiError {

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
-use serfdom::{Condition, Coordinate, Member, Name};
+use serfdom::{Condition, Coordinate, Member, Name, Serf};
 use serfdom_agent_core::core::member_filter;
 use serfdom_agent_core::core::member_filter::MatchError;
 use serfdom_agent_core::model::members::{MemberDocument, RoundTrip};
@@ -69,6 +69,9 @@ struct ListedMember {
     /// The version of Serfdom that its agent runs. It is absent for HashiCorp's agents and embedded nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
+    /// The role of its invitation. It is absent without invitations, and for a member that is not verified.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    role: Option<String>,
     /// Whether several members cannot reach it, or it is flapping. Its status is still `alive` or `leaving`.
     unreachable: bool,
     /// When the status or the reachability last changed on this agent.
@@ -84,10 +87,12 @@ struct ListedMember {
 }
 
 impl ListedMember {
-    fn of((member, condition): &(Member, Condition)) -> Self {
+    fn of(node: &Serf, (member, condition): &(Member, Condition)) -> Self {
+        let verified = node.trust().member(&member.name).and_then(Result::ok);
         Self {
             member: MemberDocument::of_member(member),
             version: member.agent_version(),
+            role: verified.map(|verified| verified.role.name().to_owned()),
             unreachable: condition.is_unreachable,
             since: rfc3339(condition.since),
             cause: condition.cause.as_str(),
@@ -110,7 +115,8 @@ pub(crate) async fn members(cx: Context, Query(filter): Query<Filter>) -> ApiRes
         MatchError::TooSlow => unavailable(error),
     })?;
 
-    Ok(cx.expensive(|| Json(Members { members: members.iter().map(ListedMember::of).collect() })).await)
+    let listed = || members.iter().map(|member| ListedMember::of(cx.core().node(), member)).collect();
+    Ok(cx.expensive(|| Json(Members { members: listed() })).await)
 }
 
 #[derive(Deserialize, IntoParams)]

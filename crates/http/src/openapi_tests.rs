@@ -16,8 +16,8 @@ use utoipa::openapi::{Content, Deprecated, Ref, ResponseBuilder};
 use crate::error::ErrorDocument;
 use crate::routes::{OPENAPI, router};
 use crate::{
-    deprecated, events, history, local, maintenance, members, queries, service_discovery, services, status,
-    value_changes, values,
+    deprecated, events, history, local, maintenance, members, problems, queries, service_discovery, services,
+    status, value_changes, values,
 };
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src");
@@ -50,9 +50,13 @@ const DEPRECATED: [&str; 3] = ["/v1/event", "/v1/query", "/v1/stats"];
     local::change_tags,
     maintenance::drain_member,
     maintenance::undrain_member,
+    maintenance::set_weight,
+    maintenance::reset_weight,
+    maintenance::remove_member,
     members::members,
     members::coordinates,
     members::rtt,
+    problems::list_problems,
     queries::send_query,
     service_discovery::render,
     service_discovery::prometheus::prometheus_targets,
@@ -69,6 +73,7 @@ const DEPRECATED: [&str; 3] = ["/v1/event", "/v1/query", "/v1/stats"];
     values::list_values,
     values::get_value,
     values::value_history,
+    values::revert_value,
     values::put_value,
     values::delete_value,
 ))]

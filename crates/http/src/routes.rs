@@ -26,8 +26,8 @@ use crate::auth::{AuthError, bearer_token, is_proxied};
 use crate::connection::{Client, Context};
 use crate::error::{ApiError, ApiResult, bad_request, error_document};
 use crate::{
-    deprecated, events, history, local, maintenance, members, page, queries, rights, service_discovery,
-    services, status, value_changes, values,
+    deprecated, events, history, local, maintenance, members, page, problems, queries, rights,
+    service_discovery, services, status, value_changes, values,
 };
 
 /// Maximum length of a URL, in bytes. Enough for several long regular expressions.
@@ -52,6 +52,7 @@ pub fn router() -> Router {
         .route("/v1/coordinates", get(members::coordinates))
         .route("/v1/rtt", get(members::rtt))
         .route("/v1/history", get(history::history))
+        .route("/v1/problems", get(problems::list_problems))
         .route("/v1/info", get(status::info))
         .route("/v1/summary", get(status::summary))
         .route("/v1/services", get(services::list_services))

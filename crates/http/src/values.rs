@@ -7,7 +7,7 @@ use axum::extract::Path;
 use axum::http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
-use axum::routing::{any, get};
+use axum::routing::{any, get, post};
 use axum::{Json, Router};
 use axum_extra::extract::Query;
 use futures_util::{StreamExt, stream};
@@ -24,7 +24,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::connection::Context;
 use crate::error::{ApiResult, bad_request, failed, value_error};
-use crate::parameters::not_empty;
+use crate::parameters::{NoParameters, not_empty};
 
 /// A list is sent in pieces of about this many bytes. The node waits while the agent encodes a piece.
 const PIECE_BYTES: usize = 256 << 10;
@@ -40,6 +40,7 @@ pub(crate) fn routes() -> Router {
         .route("/v1/kv/", any(empty_key))
         .route("/v1/kv", get(list_values))
         .route("/v1/kv-history", get(value_history))
+        .route("/v1/kv-revert", post(revert_value))
 }
 
 #[derive(Default, Deserialize, IntoParams)]
@@ -219,6 +220,46 @@ async fn value_history(cx: Context, Query(parameters): Query<HistoryParameters>)
         return Err((StatusCode::NOT_FOUND, message));
     }
     Ok(Json(ValueHistory::new(&key, versions)).into_response())
+}
+
+/// The version of a key to go back to.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ValueRevert {
+    /// The key.
+    #[schema(min_length = 1)]
+    key: String,
+    /// The `number` of the version in this agent's `/v1/kv-history`. 1 undoes the latest change.
+    version: usize,
+    /// The `time` of that version. Each write renumbers the versions, so send it to be sure of getting the one you saw.
+    time: Option<String>,
+}
+
+/// Restore an earlier version of a shared value
+///
+/// Writes that version again with its flags, or deletes the key if the version is a deletion. The status is 404 if the
+/// agent has no such version, and 409 if the version has another `time`.
+#[utoipa::path(post, path = "/v1/kv-revert", request_body = ValueRevert,
+    responses((status = 200, description = "The version is the current one again.", body = WrittenValue)))]
+async fn revert_value(cx: Context, _: Query<NoParameters>, Json(revert): Json<ValueRevert>) -> ApiResult {
+    let ValueRevert { key, version: number, time } = revert;
+    let versions = cx.access().run::<ListVersions>(KeyRequest { key: key.clone() }).await.map_err(failed)?;
+
+    let subject = format!("version {number} of the key {}", quote(key.as_bytes()));
+    let Some(version) = versions.into_iter().nth(number) else {
+        return Err((
+            StatusCode::NOT_FOUND,
+            format!("this agent has no {subject}; look at its history again"),
+        ));
+    };
+    if time.is_some() && time != version.time {
+        let message =
+            format!("{subject} has another time, so the key may have changed; look at its history again");
+        return Err((StatusCode::CONFLICT, message));
+    }
+
+    let warning = cx.access().run::<WriteValue>((version.change, 1)).await.map_err(failed)?;
+    Ok(Json(WrittenValue { key, warning }).into_response())
 }
 
 /// Write a shared value

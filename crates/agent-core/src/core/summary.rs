@@ -93,5 +93,9 @@ fn hash_members(serf: &Serf) -> u64 {
         (member.name.as_bytes(), &member.addr, &member.meta, discriminant(&member.status)).hash(&mut hasher);
         (condition.is_unreachable, condition.cause.as_str()).hash(&mut hasher);
     }
+    // A member's invitation can arrive after the member.
+    for verified in serf.trust().members() {
+        (verified.member.name.as_bytes(), verified.role.name()).hash(&mut hasher);
+    }
     hasher.finish()
 }

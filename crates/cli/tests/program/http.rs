@@ -285,3 +285,101 @@ fn stream_ends_when_its_client_disconnects() {
 
     until("the connection is closed", || (agent.open_files()? < open).then_some(()));
 }
+
+#[test]
+fn problems_have_the_errors_of_checks_only_for_trusted_clients() {
+    let web = json!({"name": "web", "port": 80, "checks": [{"ttl": "1h"}]});
+    let (_agent, http) = InProcess::with_http("a", json!({"services": [web]}));
+    let failing = || {
+        let list = get(&http, "/v1/problems").json();
+        list["problems"]
+            .as_array()
+            .expect("a list")
+            .iter()
+            .find(|it| it["code"] == "service-failing")
+            .cloned()
+    };
+
+    assert_eq!(send(&http, "PUT /v1/local/services/web/fail?note=no-database", &[], "").status, 204);
+    let problem = until("the problem", || failing().filter(|it| it.to_string().contains("no-database")));
+    assert_eq!([&problem["severity"], &problem["node"], &problem["service"]], ["error", "a", "web"]);
+
+    let public = send(&http, "GET /v1/problems", &["Host: proxy.localhost"], "").body;
+    assert!(public.contains("service-failing") && !public.contains("no-database"), "{public}");
+    assert_eq!(get(&http, "/v1/problems?node=a").status, 400);
+
+    assert_eq!(send(&http, "PUT /v1/local/services/web/pass", &[], "").status, 204);
+    until("the problem clears", || failing().is_none().then_some(()));
+}
+
+#[test]
+fn weight_on_another_member_is_set_and_reset() {
+    let (a, http) = InProcess::with_http("a", json!({}));
+    let web = json!({"name": "web", "port": 80, "weight": 3});
+    let b = InProcess::start("b", json!({"start_join": [a.gossip], "services": [web]}));
+    converge(&[&a, &b]);
+
+    for (method, query, weight) in
+        [("PUT", "&weight=65535", 65535), ("PUT", "&weight=0", 0), ("DELETE", "", 3)]
+    {
+        let reply = send(&http, &format!("{method} /v1/members/b/weight?service=web{query}"), &[], "");
+        assert_eq!(reply.json()["weight"], weight, "{reply:?}");
+        until("the weight", || (get(&http, "/v1/services/web").json()[0]["weight"] == weight).then_some(()));
+    }
+
+    for (line, body, status) in [
+        ("PUT /v1/members/b/weight?service=web", "", 400),
+        ("PUT /v1/members/b/weight?service=web&weight=", "", 400),
+        ("PUT /v1/members/b/weight?service=web&weight=65536", "", 400),
+        ("PUT /v1/members/b/weight?service=web&weight=1&weight=2", "", 400),
+        ("PUT /v1/members/b/weight?service=db&service=web&weight=1", "", 400),
+        ("PUT /v1/members/b/weight?service=&weight=1", "", 400),
+        ("PUT /v1/members/b/weight?service=web&weight=1", "2", 400),
+        ("DELETE /v1/members/b/weight?service=web&weight=1", "", 400),
+        ("PUT /v1/members/b/weight?service=db&weight=1", "", 404),
+        ("PUT /v1/members/c/weight?service=web&weight=1", "", 404),
+    ] {
+        assert_eq!(send(&http, line, &[], body).status, status, "{line}");
+    }
+}
+
+#[test]
+fn only_a_dead_member_is_removed() {
+    let (a, http) = InProcess::with_http("a", json!({}));
+    let mut b = Agent::started(Program::Ours, "b", &[&format!("-join={}", a.gossip)]);
+    a.wait_status("b", "alive");
+    let remove = |target: &str| send(&http, &format!("DELETE /v1/members/{target}"), &[], "").status;
+
+    assert_eq!(["a", "b", "b?prune", "c"].map(remove), [409, 409, 409, 404]);
+    assert_eq!(a.status_of("b").as_deref(), Some("alive"));
+
+    b.kill_after_probe_by(&a);
+    a.wait_status("b", "failed");
+    assert_eq!(["b?service=web", "b"].map(remove), [400, 204]);
+    a.wait_status("b", "left");
+    assert_eq!(remove("b?prune"), 204);
+    until("b is no longer listed", || a.status_of("b").is_none().then_some(()));
+}
+
+#[test]
+fn revert_restores_the_version_that_the_client_saw() {
+    let (_agent, http) = InProcess::with_http("a", json!({}));
+    let revert = |body: Value| post(&http, "/v1/kv-revert", &body).status;
+    let time_of =
+        |number: usize| get(&http, "/v1/kv-history?key=k").json()["versions"][number]["time"].clone();
+    assert_eq!(send(&http, "PUT /v1/kv/k?flags=7", &[], "good").status, 200);
+    assert_eq!(send(&http, "DELETE /v1/kv/k", &[], "").status, 200);
+
+    assert_eq!(revert(json!({"key": "k", "version": 1, "time": "2020-01-01T00:00:00.000Z"})), 409);
+    assert_eq!(revert(json!({"key": "k", "version": 2})), 404);
+    assert_eq!(revert(json!({"key": "", "version": 1})), 400);
+    assert_eq!(revert(json!({"key": "k"})), 422);
+    assert_eq!(get(&http, "/v1/kv/k").status, 404);
+
+    assert_eq!(revert(json!({"key": "k", "version": 1, "time": time_of(1)})), 200);
+    let restored = get(&http, "/v1/kv/k");
+    assert!(restored.body == "good" && restored.has("x-serf-flags: 7"), "{restored:?}");
+
+    assert_eq!(revert(json!({"key": "k", "version": 1})), 200);
+    assert_eq!(get(&http, "/v1/kv/k").status, 404);
+}
