@@ -7,13 +7,14 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
-use serfdom::{Condition, Coordinate, Member, Name, Serf};
+use serfdom::{Condition, Coordinate, Member, Name};
 use serfdom_agent_core::core::member_filter;
 use serfdom_agent_core::core::member_filter::MatchError;
 use serfdom_agent_core::model::members::{MemberDocument, RoundTrip};
 use serfdom_support::text::{lossy, quote, rfc3339};
 use utoipa::{IntoParams, ToSchema};
 
+use crate::auth::Auth;
 use crate::connection::Context;
 use crate::deprecated::json_line;
 use crate::error::{ApiResult, bad_request, unavailable};
@@ -69,7 +70,7 @@ struct ListedMember {
     /// The version of Serfdom that its agent runs. It is absent for HashiCorp's agents and embedded nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
-    /// The role of its invitation. It is absent without invitations, and for a member that is not verified.
+    /// The role of its invitation, if it is verified. Limited tokens and read-only listeners don't show it.
     #[serde(skip_serializing_if = "Option::is_none")]
     role: Option<String>,
     /// Whether several members cannot reach it, or it is flapping. Its status is still `alive` or `leaving`.
@@ -87,12 +88,11 @@ struct ListedMember {
 }
 
 impl ListedMember {
-    fn of(node: &Serf, (member, condition): &(Member, Condition)) -> Self {
-        let verified = node.trust().member(&member.name).and_then(Result::ok);
+    fn of((member, condition): &(Member, Condition), role: Option<String>) -> Self {
         Self {
             member: MemberDocument::of_member(member),
             version: member.agent_version(),
-            role: verified.map(|verified| verified.role.name().to_owned()),
+            role,
             unreachable: condition.is_unreachable,
             since: rfc3339(condition.since),
             cause: condition.cause.as_str(),
@@ -115,7 +115,13 @@ pub(crate) async fn members(cx: Context, Query(filter): Query<Filter>) -> ApiRes
         MatchError::TooSlow => unavailable(error),
     })?;
 
-    let listed = || members.iter().map(|member| ListedMember::of(cx.core().node(), member)).collect();
+    let shows_roles = !cx.access().is_limited() && !matches!(cx.auth(), Auth::ReadOnly);
+    let role_of = |member: &Member| {
+        let verified = shows_roles.then(|| cx.core().node().trust().member(&member.name))??.ok()?;
+        Some(verified.role.name().to_owned())
+    };
+
+    let listed = || members.iter().map(|it| ListedMember::of(it, role_of(&it.0))).collect();
     Ok(cx.expensive(|| Json(Members { members: listed() })).await)
 }
 

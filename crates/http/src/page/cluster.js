@@ -7,7 +7,7 @@ import { compare, groupBy, pairs } from "./text.js";
  * The states in the words of the API, the worst first. This order is the page's own.
  * @type {State[]}
  */
-export const STATES = ["failed", "unreachable", "failing", "drained", "leaving", "healthy", "left"];
+export const STATES = ["failed", "unreachable", "failing", "warning", "drained", "leaving", "healthy", "left"];
 
 // The checks and drains of a member arrive within this time after the agent has gained sight of it.
 const FIRST_SIGHT_MS = 5000;
@@ -70,8 +70,10 @@ function summarize(name, instances) {
 
   const worst = instances[0].state;
   if (!available) return { name, instances, available, state: "failed" };
-  if (worst === "healthy") return { name, instances, available, state: worst };
-  return { name, instances, available, state: worst === "drained" || worst === "leaving" ? "drained" : "failing" };
+
+  // A drain is deliberate, so a service that still has an instance stays healthy.
+  const isDegraded = worst === "failed" || worst === "unreachable" || worst === "failing";
+  return { name, instances, available, state: isDegraded ? "warning" : "healthy" };
 }
 
 /** @param {Problem[]} problems @param {string} node @param {Onsets} onsets @returns {Judged} */
@@ -178,7 +180,7 @@ function memberCheck(name, error, onset) {
   const text = `Member check ${name} not passing`;
   // The history has only the error with which the check began to fail.
   const firstError = onset?.reason && `first error: ${onset.reason}`;
-  return { state: "failing", text, detail: error ?? firstError, since: onset?.time };
+  return { state: "failing", text, check: name, detail: error ?? firstError, since: onset?.time };
 }
 
 /** @param {Pick<Problem, "text" | "textOnMember">} texts @param {HistoryEntry | undefined} onset @returns {Problem} */
@@ -212,7 +214,8 @@ function instanceProblems(instance, member, onsets) {
   const problems = instance.checks.filter(isFailing).map(({ name, scope, error }) => {
     if (scope === "node") return memberCheck(name, error, onsets.of(node, "", name));
     const texts = { text: `Check ${name} not passing`, textOnMember: `Check ${name} of ${id} not passing` };
-    return { state: "failing", ...texts, detail: error, since: onsets.of(node, id, name)?.time };
+    const since = onsets.of(node, id, name)?.time;
+    return { state: "failing", ...texts, service: instance.name, check: name, detail: error, since };
   });
   if (status === "drained" && member?.tags.drained === "true") {
     problems.push(drain({ text: "Member drained" }, onsets.of(node)));
@@ -244,7 +247,7 @@ export function hasState(subject, state) {
 export function memberTexts(member) {
   const states = [member.state, ...member.problems.map((problem) => problem.state)];
   const services = member.instances.map((instance) => `service=${instance.name}`);
-  return [member.name, member.addr, ...states, member.status, ...pairs(member.tags), ...services];
+  return [member.name, member.addr, member.role ?? "", ...states, member.status, ...pairs(member.tags), ...services];
 }
 
 /** The formula of `Coordinate::distance_to`. `v1/rtt` would need one request for each member. @param {Member} member */

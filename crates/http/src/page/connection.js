@@ -4,6 +4,7 @@
 // events, and opens the stream of services now and then, until it has the list.
 
 import { get, PageError, readStream, reasonOf, request, REQUEST_TIMEOUT_MS, setToken, statusOf } from "./api.js";
+import { currentCluster } from "./cluster.js";
 import { currentRoute } from "./router.js";
 import { changed, store } from "./store.js";
 import { addGap, receiveEvent } from "./timeline.js";
@@ -15,23 +16,30 @@ const RECONNECT_MS = 2000;
 const STALE_MS = 2000;
 // The pause between two lists of services without a stream. Each instance adds a millisecond.
 const SERVICES_MS = 1000;
-// Coordinates have no revision, and neither have the stalls in the history.
+// Coordinates, problems and the history have no revision.
 const COORDINATES_MS = 5000;
-const HISTORY_MS = 30_000;
-// An entry of the history can follow its change by a moment.
-const HISTORY_LAG_MS = 2000;
+const PROBLEMS_MS = 2000;
+// For a view that has the problems only in its title.
+const TITLE_PROBLEMS_MS = 10_000;
+// A history is read less often the longer it is.
+const HISTORY_MIN_MS = 2000;
+const HISTORY_MAX_MS = 10_000;
+const HISTORY_ENTRY_MS = 5;
 // The pause after a large list grows with its length, to limit the load on the agent.
 const CHARACTERS_PER_MS = 600;
 
 /** @param {number} ms */
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
+/** A revision that changes at this interval. @param {number} ms */
+const every = (ms) => `${Math.floor(performance.now() / ms)}`;
+
 /** One attempt to follow the agent. It ends at the first error. */
 class Session {
   #ended = new AbortController();
   /** @type {Map<string, AbortController>} By path. */
   #streams = new Map();
-  /** @type {Map<string, {revision: string, restsUntil: number}>} By path. */
+  /** @type {Map<string, {revision: string, restsUntil: number}>} By path, or by name if the path varies. */
   #lists = new Map();
   #lastChange = { revision: "", time: 0 };
   #services = { isSynced: false, restsUntil: 0 };
@@ -88,13 +96,16 @@ class Session {
       store.instances = null;
     }
 
-    const { view } = currentRoute();
-    const period = `${Math.floor(Date.now() / COORDINATES_MS)}`;
+    const { view, subject } = currentRoute();
+    const showsProblems = view === "" || view === "problems" || (view === "members" && subject);
 
     // These lists can be long or late. Members and services do not wait for them.
     const others = [this.#load("v1/history", this.#historyRevision(summary), (list) => store.history = list.entries)];
-    if (view === "members") others.push(this.#load("v1/coordinates", period, setCoordinates));
+    if (view === "members") others.push(this.#load("v1/coordinates", every(COORDINATES_MS), setCoordinates));
     if (view === "values") others.push(this.#loadValues(summary));
+    if (view === "values" && subject) others.push(this.#loadVersions(subject, summary));
+    if (view === "services" && summary.site) others.push(this.#loadLocal(subject.toLowerCase(), summary));
+    others.push(this.#loadOptional("problems", "v1/problems", every(showsProblems ? PROBLEMS_MS : TITLE_PROBLEMS_MS)));
     Promise.all(others).catch((error) => this.end(error));
 
     await Promise.all([
@@ -104,27 +115,28 @@ class Session {
     ]);
   }
 
-  /** The history is read at each change of the cluster, and once more after it. @param {Summary} summary */
+  /** The history is read at each change of the cluster, once more after it, and then at intervals. @param {Summary} summary */
   #historyRevision(summary) {
-    const revision = `${summary.members_revision} ${store.instancesRevision}`;
+    const revision = `${summary.members_revision} ${summary.values_revision} ${store.instancesRevision}`;
     if (revision !== this.#lastChange.revision) this.#lastChange = { revision, time: performance.now() };
 
     const elapsed = performance.now() - this.#lastChange.time;
-    return `${revision} ${Math.floor((elapsed - HISTORY_LAG_MS) / HISTORY_MS)}`;
+    const interval = Math.min(HISTORY_MAX_MS, HISTORY_MIN_MS + HISTORY_ENTRY_MS * (store.history?.length ?? 0));
+    return `${revision} ${Math.floor((elapsed - HISTORY_MIN_MS) / interval)}`;
   }
 
   /**
    * Reads a list, unless the store has this revision or the last read was too recent.
    * @param {string} path @param {string} revision @param {(list: Lists) => void} receive
    */
-  async #load(path, revision, receive) {
-    const last = this.#lists.get(path);
+  async #load(path, revision, receive, name = path) {
+    const last = this.#lists.get(name);
     if (last && (last.revision === revision || performance.now() < last.restsUntil)) return;
-    this.#lists.set(path, { revision, restsUntil: Infinity });
+    this.#lists.set(name, { revision, restsUntil: Infinity });
 
     const text = await (await request(path)).text();
     this.#ended.signal.throwIfAborted();
-    this.#lists.set(path, { revision, restsUntil: performance.now() + text.length / CHARACTERS_PER_MS });
+    this.#lists.set(name, { revision, restsUntil: performance.now() + text.length / CHARACTERS_PER_MS });
     receive(JSON.parse(text));
     changed();
   }
@@ -143,6 +155,38 @@ class Session {
       Object.assign(store, { values: null, valuesError: reasonOf(error) });
       changed();
     }
+  }
+
+  /**
+   * Like `#load`, for a list that the page can do without. Its error appears in its place.
+   * @param {ListName} name @param {string} path @param {string} revision
+   */
+  async #loadOptional(name, path, revision, subject = "") {
+    const wanted = `${path} ${revision}`;
+    try {
+      await this.#load(path, wanted, (document) => store.lists[name] = { subject, document }, name);
+    } catch (error) {
+      const status = statusOf(error);
+      if (status === 401 || this.#ended.signal.aborted) throw error;
+
+      const retry = { revision: "", restsUntil: performance.now() + RECONNECT_MS };
+      this.#lists.set(name, status && status < 500 ? { revision: wanted, restsUntil: 0 } : retry);
+      store.lists[name] = { subject, error: reasonOf(error) };
+      changed();
+    }
+  }
+
+  /** @param {string} key @param {Summary} summary */
+  #loadVersions(key, summary) {
+    return this.#loadOptional("versions", `v1/kv-history?key=${encodeURIComponent(key)}`, summary.values_revision, key);
+  }
+
+  /** @param {string} service @param {Summary} summary */
+  async #loadLocal(service, summary) {
+    if (!currentCluster().services.some(({ name }) => name === service)) return;
+
+    const revision = `${summary.members_revision} ${store.instancesRevision}`;
+    await this.#loadOptional("local", `v1/services/${encodeURIComponent(service)}?local`, revision, service);
   }
 
   #openServices() {

@@ -24,6 +24,7 @@ export class Form {
   field(name, label, attributes = {}, tag = "input") {
     const oninput = (/** @type {{target: HTMLInputElement}} */ event) => {
       this.values[name] = event.target.value;
+      redraw();
     };
     return h("label.field", { key: name }, label, h(tag, { ...attributes, value: this.get(name), oninput }));
   }

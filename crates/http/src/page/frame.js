@@ -3,19 +3,26 @@
 import { access } from "./api.js";
 import { h } from "./dom.js";
 import { badge, code, symbol, untrusted } from "./parts.js";
+import { listedProblems } from "./problems.js";
 import { href } from "./router.js";
 import { store } from "./store.js";
 import { clock, printable } from "./text.js";
 
-/** The title of each view in the navigation, by its name in the URL. */
+/** The title of each view, by its name in the URL. */
 export const TITLES = new Map([
   ["", "Overview"],
+  ["problems", "Problems"],
+  ["services", "Services"],
   ["members", "Members"],
   ["map", "Map"],
   ["values", "Values"],
   ["activity", "Activity"],
   ["send", "Send"],
+  ["help", "Help"],
 ]);
+
+/** The overview links to the map and to all problems. */
+const TABS = ["", "services", "members", "values", "activity", "send"];
 
 const CONNECTIONS = {
   connecting: badge("left", "Connecting"),
@@ -39,23 +46,30 @@ const IS_EXPOSED = access === "full" && !/^(localhost|127(\.\d+){3}|0\.0\.0\.0|\
 
 /** @param {Route} route */
 export function header({ view }) {
-  const selected = TITLES.has(view) ? view : "";
-  const links = [...TITLES].map(([name, title]) =>
-    h("a", { href: href(name), "aria-current": name === selected && "page" }, title)
+  const selected = TABS.includes(view) || view === "help" ? view : "";
+  const links = TABS.map((name) =>
+    h("a", { href: href(name), "aria-current": name === selected && "page" }, TITLES.get(name))
   );
 
   const { summary, connection } = store;
   const agent = summary && connection !== "login" && [
-    h("span", { id: "agent", title: `Serfdom ${summary.version}` }, "Agent ", h("b", null, untrusted(summary.node))),
+    h(
+      "span",
+      { id: "agent", title: `Serfdom ${summary.version}` },
+      h("span", null, "Agent "),
+      h("b", null, untrusted(summary.node)),
+    ),
     summary.encryption === "enforced" && h("span.tag", null, "encrypted"),
     access === "read-only" && h("span.tag", null, "read-only"),
   ];
+  const help = connection !== "login" &&
+    h("a", { href: href("help"), "aria-current": view === "help" && "page" }, "Help");
   return h(
     "header",
     null,
     h("span.brand", null, h("i"), "Serfdom"),
     connection !== "login" && h("nav", { "aria-label": "Views" }, links),
-    h("div.agent", null, agent, h("span", { id: "connection", role: "status" }, CONNECTIONS[connection])),
+    h("div.agent", null, agent, h("span", { id: "connection", role: "status" }, CONNECTIONS[connection]), help),
   );
 }
 
@@ -99,7 +113,13 @@ function failingTemplate({ file, step }) {
   ]);
 }
 
-export function warnings() {
+/** @param {Route} route */
+export function warnings({ view }) {
+  // A view with the list of problems needs no banner for them.
+  const shown = view === "" || view === "problems" ? listedProblems() : [];
+  const lacks = (/** @type {string} */ code) =>
+    !shown.some((it) => it.code === code && it.node === store.summary?.node);
+
   const { encryption, awaits, cut_off, possibly_stale, lost_sites = [], failing_templates = [] } = store.summary ?? {};
   return h("div.warnings", { role: "status" }, [
     IS_EXPOSED && banner("exposed", "failed", "This agent accepts writes from the proxy without a token.", [
@@ -109,29 +129,31 @@ export function warnings() {
       code("rpc_auth"),
       ".",
     ]),
-    awaits === "members" && banner("incomplete", "unreachable", "This agent does not know its cluster yet.", [
+    awaits === "members" && lacks("not-joined") &&
+    banner("incomplete", "unreachable", "This agent does not know its cluster yet.", [
       "Members and services may be missing. If this lasts, run ",
       code("serf doctor"),
       " on its machine.",
     ]),
-    possibly_stale && banner("stale", "unreachable", "This agent serves possibly stale data.", [
+    possibly_stale && lacks("values-unconfirmed") &&
+    banner("stale", "unreachable", "This agent serves possibly stale data.", [
       "Most of its cluster has not answered since it started. ",
       code("serf status"),
       " names the absent members.",
     ]),
-    cut_off && banner("cut-off", "failed", "This agent is cut off.", [
+    cut_off && lacks("cut-off") && banner("cut-off", "failed", "This agent is cut off.", [
       "It reaches no peer, so the members that it lists as failed are probably running. Open the page of another agent.",
     ]),
-    lost_sites.map(lostSite),
-    failing_templates.map(failingTemplate),
-    encryption === "off" && banner("encryption", "failing", "This cluster is not encrypted.", [
+    lacks("site-lost") && lost_sites.map(lostSite),
+    lacks("template-failing") && failing_templates.map(failingTemplate),
+    encryption === "off" && banner("encryption", "warning", "This cluster is not encrypted.", [
       "Any host that reaches a member can join it. Create a key with ",
       code("serf keygen"),
       ", and set ",
       code("encrypt_key"),
       " on all members.",
     ]),
-    encryption === "partial" && banner("encryption", "failing", "This agent still allows unencrypted messages.", [
+    encryption === "partial" && banner("encryption", "warning", "This agent still allows unencrypted messages.", [
       "When all members have the key, set ",
       code("gossip_verify_outgoing"),
       " to true on all of them, and then ",

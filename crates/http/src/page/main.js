@@ -9,16 +9,20 @@ import { follow, refresh } from "./connection.js";
 import { h, render } from "./dom.js";
 import { alert, header, TITLES, warnings } from "./frame.js";
 import { empty } from "./parts.js";
+import { isError, listedProblems } from "./problems.js";
 import { currentRoute, href } from "./router.js";
 import { changed, onChange, redraw, store } from "./store.js";
 import { printable } from "./text.js";
 import { activityView } from "./views/activity.js";
+import { helpView } from "./views/help.js";
 import { loginView } from "./views/login.js";
 import { memberView } from "./views/member.js";
 import { mapView, membersView } from "./views/members.js";
 import { overview } from "./views/overview.js";
+import { problemsView } from "./views/problems.js";
 import { sendView } from "./views/send.js";
 import { serviceView } from "./views/service.js";
+import { servicesView } from "./views/services.js";
 import { valuesView } from "./views/values.js";
 
 // Durations such as "3 min" change without news from the agent.
@@ -37,7 +41,9 @@ function viewOf(route) {
   const cluster = currentCluster();
   switch (route.view) {
     case "services":
-      return route.subject ? serviceView(cluster, route) : overview(cluster, route);
+      return route.subject ? serviceView(cluster, route) : servicesView(cluster, route);
+    case "problems":
+      return problemsView(route);
     case "members":
       return route.subject ? memberView(cluster, route) : membersView(cluster, route);
     case "map":
@@ -48,6 +54,8 @@ function viewOf(route) {
       return activityView(route);
     case "send":
       return sendView();
+    case "help":
+      return helpView();
     default:
       return overview(cluster, route);
   }
@@ -55,7 +63,9 @@ function viewOf(route) {
 
 /** The title begins with the number of members that have a problem. @param {Route} route */
 function titleOf({ view, subject }) {
-  const problems = currentCluster().members.filter(hasProblem).length;
+  const troubled = currentCluster().members.filter(hasProblem).map(({ name }) => name);
+  const reported = listedProblems().filter(isError).map(({ node }) => node).filter(Boolean);
+  const problems = new Set([...troubled, ...reported]).size;
   const prefix = STALE_TITLES.get(store.connection) ?? (problems ? `(${problems}) ` : "");
   return prefix + printable([subject || TITLES.get(view), store.summary?.node, "Serfdom"].filter(Boolean).join(" · "));
 }
@@ -70,7 +80,7 @@ function draw() {
     { key: isLogin ? "login" : route.view, "data-stale": STALE_TITLES.has(store.connection) },
     viewOf(route),
   );
-  render(page, [header(route), alert(), !isLogin && warnings(), main]);
+  render(page, [header(route), alert(), !isLogin && warnings(route), main]);
   document.title = titleOf(route);
 
   if (isLogin && document.activeElement === document.body) page.querySelector("input")?.focus();

@@ -74,11 +74,19 @@ export function memberLinks(names, limit) {
   return [links, names.length > limit && ` and ${number(names.length - limit)} more`];
 }
 
-/** @param {Check[]} list */
-export function checks(list) {
-  return list.map(({ name, status, error }) => {
+/** @type {Record<string, State>} */
+const CHECK_STATES = { passing: "healthy", warning: "warning", unknown: "left" };
+
+/** The last results of a member that does not answer say nothing. @param {Check[]} list @param {Judged} owner */
+export function checks(list, { state }) {
+  return list.map(({ name, status: last, error }) => {
+    const status = state === "failed" || state === "unreachable" ? "unknown" : last;
     const warning = status === "warning" && h("bdi.detail", null, printable(` warning: ${error ?? ""}`));
-    const mark = h("span", { role: "img", "aria-label": status }, symbol(status === "passing" ? "healthy" : "failing"));
+    const mark = h(
+      "span",
+      { role: "img", "aria-label": status, title: status },
+      symbol(CHECK_STATES[status] ?? "failing"),
+    );
     return [h("span.check", null, mark, untrusted(name), warning), " "];
   });
 }
@@ -133,7 +141,7 @@ export function awaitedServices() {
   return empty("Services are not known yet", "They appear when this agent has caught up with its cluster.");
 }
 
-/** @param {[string, Content][]} rows */
+/** @param {[Content, Content][]} rows */
 export const facts = (rows) =>
   h("dl.facts", null, rows.map(([name, value]) => [h("dt", null, name), h("dd", null, value)]));
 

@@ -27,7 +27,12 @@ export const store = {
   values: null,
   /** Why the agent has no values. */
   valuesError: "",
+  /** @type {Partial<Record<ListName, OptionalList>>} */
+  lists: {},
 };
+
+/** A list, unless it is still that of another key or service. @param {ListName} name @param {string} subject */
+export const listFor = (name, subject) => store.lists[name]?.subject === subject ? store.lists[name] : undefined;
 
 let draw = () => {};
 let isScheduled = false;

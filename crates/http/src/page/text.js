@@ -12,6 +12,12 @@ export const number = (value) => NUMBERS.format(value);
 /** @param {number} count @param {string} noun */
 export const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 
+/** @param {number} part @param {number} total */
+export const percent = (part, total) => `${Number((100 * part / total).toPrecision(3))} %`;
+
+/** Quotes an argument for a POSIX shell. @param {string} text */
+export const shellWord = (text) => /^[\w.,:=/@%+-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+
 /** @param {string} text */
 export const words = (text) => text.split(/\s+/).filter(Boolean);
 

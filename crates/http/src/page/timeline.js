@@ -41,6 +41,23 @@ const KINDS = new Map([
   ["site-returned", ["healthy", "Site SITE returned"]],
 ]);
 
+/** What operators and programs have done. The reason of such an entry is a whole phrase. */
+const ACTIONS = new Set([
+  "query",
+  "event",
+  "weight-changed",
+  "reloaded",
+  "reload-rejected",
+  "values-changed",
+  "role-changed",
+  "invited",
+  "revoked",
+  "key-rotated",
+]);
+
+/** The name and the payload in the phrase of a query or an event. */
+const MESSAGE = /the (query|event) '.*?'( with "(\\.|[^"\\])*")?/;
+
 /** @type {[Change["state"], string]} A `service-passing` with a reason. */
 const REMOVED_CHECK = ["left", "service SERVICE no longer has check CHECK"];
 
@@ -49,6 +66,31 @@ const described = new WeakMap();
 
 /** @param {HistoryEntry} entry @returns {Change} */
 function describe(entry) {
+  const result = ACTIONS.has(entry.change) ? describeAction(entry) : describeState(entry);
+  described.set(entry, result);
+  return result;
+}
+
+/** @param {HistoryEntry} entry @returns {Change} */
+function describeAction({ time, node, change, reason, sender, service_id }) {
+  // Such an entry is listed under its sender, but it is this agent that has received the message.
+  const actor = reason.startsWith("received ") ? store.summary?.node ?? node : node;
+  const details = [service_id && `service ${service_id}`, sender && sender !== actor && `from ${sender}`];
+
+  return {
+    key: `${time} ${node} ${change}`,
+    time: Date.parse(time),
+    state: change === "reload-rejected" ? "failing" : "event",
+    nodes: [actor],
+    text: printable(reason),
+    detail: printable(details.filter(Boolean).join(", ")),
+    fold: reason,
+    message: change === "query" || change === "event" ? reason.match(MESSAGE)?.[0] : undefined,
+  };
+}
+
+/** @param {HistoryEntry} entry @returns {Change} */
+function describeState(entry) {
   const { time, node, change, reason, service_id = "", check = "", site = "", members = 0 } = entry;
   const kind = change === "service-passing" && reason ? REMOVED_CHECK : KINDS.get(change);
   const [state, phrase] = kind ?? ["event", [change, service_id, check].filter(Boolean).join(" ")];
@@ -57,7 +99,7 @@ function describe(entry) {
   const text = printable(phrase.replace(/SERVICE|CHECK|SITE/g, (word) => names[word]));
 
   const detail = reason === "new member" || kind === REMOVED_CHECK ? "" : printable(reason);
-  const result = {
+  return {
     key: `${time} ${node} ${text}`,
     time: Date.parse(time),
     state,
@@ -66,8 +108,6 @@ function describe(entry) {
     detail: site ? plural(members, "member") : detail,
     fold: text,
   };
-  described.set(entry, result);
-  return result;
 }
 
 /** The changes of some entries of the history, the newest first. @param {(entry: HistoryEntry) => boolean} wanted */
@@ -88,7 +128,11 @@ export function allChanges() {
     join.services.add(service_id);
     return Date.parse(time) - join.time > FOLD_MS;
   });
-  return [...store.events.toReversed(), ...history].sort((a, b) => b.time - a.time);
+
+  // A live message adds something only if the history has cut its payload, or counted it as part of a flood.
+  const recorded = new Set(history.map(({ message }) => message));
+  const events = store.events.filter(({ message }) => !message || !recorded.has(message));
+  return [...events.reverse(), ...history].sort((a, b) => b.time - a.time);
 }
 
 let eventCount = 0;
@@ -114,7 +158,9 @@ export function receiveEvent(kind, event) {
   } else if (kind === "user" || kind === "query") {
     const source = event.source ? ` from ${event.source}` : "";
     const text = printable(`${kind === "user" ? "Event" : "Query"} ${event.name}${source}`);
-    addEvent({ text, detail: payloadText(event) });
+    const payload = event.payload === "" ? "" : ` with ${JSON.stringify(event.payload)}`;
+    const message = `the ${kind === "user" ? "event" : "query"} '${event.name}'${payload}`;
+    addEvent({ text, detail: payloadText(event), message, isMinor: true });
   }
 }
 

@@ -10,6 +10,7 @@ interface Summary {
   cut_off: boolean;
   possibly_stale: boolean;
   site: string | null;
+  dns_domain?: string;
   lost_sites: string[];
   failing_templates: { file: string; step: string }[];
   members_revision: string;
@@ -27,6 +28,8 @@ interface ListedMember {
   protocol: { version: number };
   /** The version of the program. Absent if it is unknown. */
   version?: string;
+  /** The role of its invitation. */
+  role?: string;
 }
 
 interface Check {
@@ -41,6 +44,7 @@ interface ListedInstance {
   id: string;
   node: string;
   addr: string;
+  site?: string;
   raw_addr?: string;
   port: number | null;
   weight: number;
@@ -61,6 +65,22 @@ interface HistoryEntry {
   check?: string;
   site?: string;
   members?: number;
+  sender?: string;
+}
+
+interface ListedProblem {
+  code: string;
+  severity: "error" | "warning";
+  node: string;
+  address: string;
+  service?: string;
+  problem: string;
+  remedy: string;
+}
+
+interface ValueVersion extends Partial<SharedValue> {
+  number: number;
+  deleted: boolean;
 }
 
 interface Coordinate {
@@ -84,6 +104,18 @@ interface Lists {
   entries: HistoryEntry[];
   coordinates: Coordinate[];
   values: SharedValue[];
+  problems: ListedProblem[];
+  versions: ValueVersion[];
+}
+
+type ListName = "problems" | "versions" | "local";
+
+/** A response, or why there is none. */
+interface OptionalList {
+  /** The key or the service that it is about. */
+  subject: string;
+  document?: Lists;
+  error?: string;
 }
 
 interface Payload {
@@ -100,7 +132,7 @@ interface ClusterEvent extends Payload {
 
 // What the page derives from them
 
-type State = "failed" | "unreachable" | "failing" | "drained" | "leaving" | "healthy" | "left";
+type State = "failed" | "unreachable" | "failing" | "warning" | "drained" | "leaving" | "healthy" | "left";
 
 interface Onset {
   since?: string;
@@ -115,6 +147,9 @@ interface Problem extends Onset {
   detail?: string;
   /** The text among the problems of the member. Only a problem of a single service has it. */
   textOnMember?: string;
+  /** The name of the failing check, and of its service. */
+  check?: string;
+  service?: string;
 }
 
 interface Judged {
@@ -158,7 +193,9 @@ interface Change {
   detail: string;
   /** Neighbours with the same value are folded into one line. */
   fold?: string;
-  /** Only the view "Activity" shows it. */
+  /** Equal for a live query or event and its entry in the history. */
+  message?: string;
+  /** The overview leaves it out. */
   isMinor?: boolean;
 }
 
@@ -169,7 +206,7 @@ interface Route {
   parameters: Record<string, string>;
 }
 
-// Drains
+// Changes
 
 /** A member, or one of its services. */
 interface DrainTarget {
@@ -178,13 +215,34 @@ interface DrainTarget {
   isDrained: boolean;
 }
 
-/** A change of a drain. `isDrained` is the state at its start, so an update does not reverse an open form. */
-interface DrainTask extends DrainTarget {
+type PageForm = import("./forms.js").Form;
+
+/** `result` is a sentence, and `warning` comes from the agent. */
+interface Outcome {
+  result: string;
+  warning?: string;
+}
+
+/** A question before a change. It keeps its target, so an update of the page cannot reverse an open form. */
+interface Dialog {
+  title: string;
+  subject: Content;
+  effect: string;
+  /** The initial input. */
+  values?: Record<string, string>;
+  fields?: (form: PageForm) => Content;
+  /** The text of the button that sends it. */
+  confirm: string;
+  isDestructive?: boolean;
+  send: (form: PageForm) => Outcome | Promise<Outcome>;
+}
+
+interface OpenDialog extends Dialog {
   /** The URL of the view that shows the form. */
   place: string;
-  /** The button that has opened the form. The focus returns to it. */
-  button: HTMLElement;
-  form: import("./forms.js").Form;
+  /** The control that has opened the form. The focus returns to it. */
+  opener: HTMLElement;
+  form: PageForm;
   isDone: boolean;
 }
 

@@ -70,8 +70,9 @@ def page_reconnects_after_restart(page):
     page.shows("#connection", "Live")
     assert not page.texts("#stale")
     agent.fire("back")
-    page.go("activity")
+    page.go("send")
     page.shows(".timeline li", "Event back")
+    page.go("activity")
     page.shows(".timeline li", "Events may be missing")
     page.check_console("net::ERR_")
 
@@ -114,7 +115,7 @@ def four_visible_windows_stay_current(page):
         page.driver.switch_to.window(window)
         page.driver.close()
     page.driver.switch_to.window(windows[0])
-    page.go("activity")
+    page.go("send")
     until("events in the last window", lambda: agent.fire("back") or "Event back" in str(page.texts(".timeline li")))
     page.driver.close()
     page.driver.switch_to.window(first)
@@ -128,17 +129,18 @@ def idle_page_reads_no_members_and_hidden_tab_does_not_poll(page):
     until("three polls", lambda: page.script("return requests").count("v1/summary") >= 3)
     assert "v1/members" not in page.script("return requests")
 
-    # The length of four polls passes. The poll that was running can still read the history.
+    # The length of four polls passes. The poll that was running can still read the history and the problems.
     page.script(SET_HIDDEN, True)
     page.script("requests.length = 0")
     agent.fire("unseen")
     page.driver.execute_async_script("setTimeout(arguments[0], 2000)")
-    assert set(page.script("return requests")) <= {"v1/history"}
+    assert set(page.script("return requests")) <= {"v1/history", "v1/problems"}
 
     page.script(SET_HIDDEN, False)
     agent.request("PUT v1/local/services/web", {"name": "web", "port": 80})
-    page.shows(".timeline li", "Event unseen")
     page.shows(".service", "web 1 of 1")
+    page.go("send")
+    page.shows(".timeline li", "Event unseen")
 
 
 def many_tabs_leave_connections_free(page):
@@ -170,14 +172,18 @@ def warning_shows_that_plain_messages_are_possible(page):
 def warning_names_a_failing_template(page):
     Path("list.j2").write_text("text")
     page.open(PageAgent("lb-1", templates=[{"from": "list.j2", "to": "<b>list", "check": "false"}]))
+    page.shows("[data-problem=template-failing]", "<b>list fails")
+    assert "<b>list" not in str(page.texts(".banner"))
+    page.go("members")
     page.shows(".banner", "<b>list fails", "Its check rejects", "serf doctor")
 
 
 def agent_without_its_cluster_does_not_look_like_an_empty_one(page):
     seed = PageAgent("web-1", services=[{"name": "web", "port": 80}])
     seed.stop()
-    page.open(PageAgent("lb-1", retry_join=[seed.ip], retry_interval="1s"))
+    page.open(PageAgent("lb-1", retry_join=[seed.ip], retry_interval="1s"), "members")
     page.shows("#incomplete", "does not know its cluster yet")
+    page.go("")
     page.shows("h1", "Waiting for the cluster")
     page.shows(".empty", "Services are not known yet")
     page.go("values")

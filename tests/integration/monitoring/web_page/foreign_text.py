@@ -10,7 +10,8 @@ from .agents import PageAgent
 MARKUP = "<img src=x onerror=window.attacked=1></script><script>window.attacked=1</script>"
 HOSTILE = MARKUP + "\u202e\u2028\x1b"
 ESCAPED = MARKUP + r"\u{202e}\u{2028}\u{1b}"
-VIEWS = ["", "services/web", "members", f"members/{quote(HOSTILE)}", "map", f"values/{quote(MARKUP)}", "activity", "send"]
+VIEWS = ["", "problems", "services", "services/web", "members", f"members/{quote(HOSTILE)}", "map", f"values/{quote(MARKUP)}",
+         "activity", "send", "help"]
 
 
 def hostile_member(join):
@@ -40,13 +41,15 @@ def hostile_text_stays_text(page):
     page.fill("Query name", MARKUP)
     page.fill("Query payload", MARKUP + "\u202e")
     page.submit("Timeout (s)", str(TIMEOUT))
+    page.activate("Send to all")
 
     for view, selector, text in [
         ("send", "tbody tr", rf"{ESCAPED} {MARKUP}\u{{202e}}"),
         ("send", "tbody tr", "lb-1 acknowledged, no response"),
         ("", "#agent", ESCAPED),
         ("", ".problems .name", ESCAPED),
-        ("", ".problems .detail", MARKUP),
+        ("", "[data-problem]", MARKUP),
+        ("services", ".problems .detail", MARKUP),
         ("services/web", "td:nth-child(6)", f"{MARKUP} note={MARKUP}"),
         ("services/web", "td .detail", MARKUP),
         ("members", "td .cause", f"Member check {ESCAPED}"),
@@ -59,7 +62,8 @@ def hostile_text_stays_text(page):
         (f"values/{quote(MARKUP)}", ".value", MARKUP + r"\u{202e}"),
         ("activity", "li", f"Event {ESCAPED} {ESCAPED} data: x"),
         ("activity", "li", "bytes binary, base64: /wA="),
-        ("activity", "li", f"Query {MARKUP} from {ESCAPED}"),
+        ("activity", "li", f"{ESCAPED} sent the query '{MARKUP[:20]}"),
+        ("send", "li", f"Query {MARKUP} from {ESCAPED}"),
         ("activity", "li", f"{ESCAPED} drained"),
         ("activity", "li", f"{ESCAPED} updated"),
     ]:
@@ -93,7 +97,7 @@ def free_names_stay_text(page):
 def hostile_url_stays_text(page):
     page.open(PageAgent("lb-1"))
     text = quote(HOSTILE)
-    for view in "", "services", "members", "map", "values", "activity", "constructor", text:
+    for view in "", "problems", "services", "members", "map", "values", "activity", "constructor", text:
         for subject in "", text, "%", "javascript:attacked=1":
             page.go(f"{view}/{subject}?" + "&".join(f"{name}={text}" for name in ["q", "group", "state", "in", "rows"]))
             page.shows("h1", "")
@@ -101,6 +105,7 @@ def hostile_url_stays_text(page):
 
     page.go(f"services/{text}")
     page.shows("h1", ESCAPED)
+    page.check_console("v1/kv-history.* status of 40[04]")
 
 
 TESTS = [hostile_text_stays_text, free_names_stay_text, hostile_url_stays_text]

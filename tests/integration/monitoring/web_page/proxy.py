@@ -61,7 +61,7 @@ def nginx_without_a_token_only_reads(page):
     agent.request("PUT v1/local/services/web", {"name": "web", "port": 80})
     agent.fire("deploy")
     page.shows(".service", "web 1 of 1")
-    page.shows(".timeline li", "Event deploy")
+    page.shows(".timeline li", "sent the event 'deploy'")
     page.go("values/flag")
     page.shows(".value", "on")
     assert not page.texts("button, #exposed")
@@ -70,7 +70,7 @@ def nginx_without_a_token_only_reads(page):
     page.shows("#stale", "the proxy responds with the status 502")
     agent.start()
     page.shows("#connection", "Live")
-    page.check_console("status of 502|net::ERR_")
+    page.check_console("status of 502|kv-history.* 404|net::ERR_")
 
 
 def nginx_with_a_token_writes(page):
@@ -82,7 +82,7 @@ def nginx_with_a_token_writes(page):
     page.open(nginx, "members/rack/lb-1", "Not connected")
     page.submit("Token", agent.token)
     page.shows("button", "Drain")
-    page.script("document.querySelector('button.drain').click()")
+    page.script("document.querySelector('button.action').click()")
     page.activate("Drain now")
     page.shows("[aria-label=Reasons]", "Member drained")
 

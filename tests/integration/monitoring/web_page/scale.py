@@ -60,7 +60,10 @@ def thousand_members_load_and_show_a_failure(page):
         failures.append(seen_at(page) - sent)
     report("from the gossip of a failure to its tile", failures)
     print(f"  the agent meanwhile: {(processor_seconds(cluster.agent) - used) / (time.monotonic() - start):.0%} of a core")
+    page.shows("[data-problem=member-down]", "web-11")
+    page.go("services")
     page.shows(".service", f"web {240 - RUNS} of 240", f"{RUNS} members Member failed", "web-11, web-12")
+    page.go("")
     page.shows(".named", "web-11")
 
     # The map is one tab stop.

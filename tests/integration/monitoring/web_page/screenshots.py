@@ -75,6 +75,7 @@ def forty(page):
     broken |= {"/web-3/web", "/api-5/api"}
     agents["worker-4"].process.send_signal(signal.SIGSTOP)
     page.shows(".counts", "1 unreachable 2 failing 1 drained")
+    page.shows("[data-problem]", "worker-4")
     return {"overview": "", "service": "services/web", "member": "members/api-5", "members": "members", "map": "map",
             "values": "values/limits/api", "activity": "activity"}
 
@@ -92,6 +93,7 @@ def thousand(page):
     for number in range(61, 67):
         cluster.fail(f"worker-{number}")
     page.shows(".counts", "6 failed")
+    page.shows(".omitted", "worker-66")
     return {"overview": "", "map": "map?group=tag:rack", "members": "members", "service": "services/worker"}
 
 

@@ -31,6 +31,8 @@ def services_show_the_reason_for_each_missing_instance(page):
     members[2].stop()
     page.lists("web 1 of 4", "api 3 of 4", selector=".service h3")
     page.shows("h1", "2 services are degraded")
+    page.shows("[data-problem=service-failing]", "web-1", "since ", "HTTP status 503")
+    page.activate("Services")
     page.shows(".problems li", "web-1 Check http not passing HTTP status 503", "since ")
     page.shows(".problems li", "web-2 Service drained", "since ")
     page.shows(".problems li", "web-3 Member failed", "since ")
@@ -106,7 +108,7 @@ def list_follows_the_members_and_search_is_in_the_url(page):
 
     page.go("")
     page.shows("h1 [role=status]", "2 members are not healthy")
-    page.shows("[aria-label='Members with problems'] li", "worker-1 Member failed")
+    page.shows("[data-problem=member-down]", "worker-1", "It is down")
     for change in "worker-1 failed", "web-1 drained", "web-2 failing: check http":
         page.shows(".timeline li", change)
     page.go("members?state=unhealthy")  # A link of version 0.1.0.
@@ -230,21 +232,21 @@ def service_shows_weights_and_their_shares(page):
     agent.command("services weight web blue=0")
     page.lists("0", "1 · 100 %", selector=".weight")
     page.shows("tbody tr", "blue drained", "Weight 0")
-    page.lists("Drain", selector="tbody button")
+    page.lists("Weight", "Weight", "Drain", selector="tbody button")
 
 
 def state_from_before_the_start_has_no_exact_time(page):
     member = PageAgent("web-1", services=[{"name": "web", "port": 80, "checks": [{"ttl": "1h"}]}])
     member.request("PUT v1/local/services/web/fail?note=down")
     page.open(PageAgent("lb-1", member))
-    page.shows(".problems li", "Check ttl not passing", "or earlier")
+    page.shows("[data-problem=service-failing]", "down", "or earlier")
 
     def has_exact_time():
         member.request("PUT v1/local/services/web/pass")
         page.shows("h1", "healthy")
         member.request("PUT v1/local/services/web/fail?note=again")
-        page.shows(".problems li", "again", "since ")
-        return " · " in str(page.texts(".problems .since"))
+        page.shows("[data-problem=service-failing]", "again", "since ")
+        return " · " in str(page.texts(".findings .since"))
     until("the time of a later failure", has_exact_time)
 
 

@@ -44,14 +44,14 @@ def events_are_bounded_and_can_be_paused(page):
 
     page.tab_to("Pause")
     page.press(Keys.SPACE)
-    agent.fire("late")
-    page.go("")
-    page.shows(".timeline li", "Event late")
+    agent.fire("missed")
+    page.go("send")
+    page.shows(".timeline li", "Event missed")
     page.go("activity")
-    assert "late" not in page.texts(".timeline")[0]
+    assert "missed" not in page.texts(".timeline")[0]
     page.tab_to("Pause")
     page.press(Keys.SPACE)
-    page.shows(".timeline li", "Event late")
+    page.shows(".timeline li", "missed")
 
 
 def values_are_browsed_and_followed(page):
@@ -157,13 +157,14 @@ def one_service_is_drained_with_a_reason_and_returns(page):
     # The drain of the member does not hide that of the service.
     other.request("PUT v1/local/drain")
     page.shows("[aria-label=Reasons]", "Member drained", "Service web-a drained upgrade")
-    page.shows("tbody tr", "api drained", "Drain")
+    page.shows("tbody tr", "api drained", "End member drain")
     page.activate("End drain of web-a on web-1")
     page.activate("End drain now")
     page.shows(".status", "Drain ended.")
-    until("the focus", page.focused, "Drain web-a on web-1")
+    until("the focus", page.focused, "End member drain of web-1")
 
-    other.request("DELETE v1/local/drain")
+    page.press(Keys.ENTER)
+    page.activate("End drain now")
     page.shows("tbody tr", "web-a healthy")
 
 

@@ -16,11 +16,11 @@ function togglePause() {
 }
 
 function eventsNote() {
-  if (store.eventsError) return `Events and queries are not shown. ${store.eventsError}.`;
+  if (store.eventsError) return `Live events are not shown. ${store.eventsError}.`;
   if (!mayStream()) {
-    return "Two other windows receive the events and queries. Click into this one to receive them here.";
+    return "Two other windows receive the live events. Click into this one to receive them here.";
   }
-  return "Events and queries since this page opened.";
+  return "";
 }
 
 /** @param {Route} route */
@@ -36,7 +36,10 @@ export function activityView({ parameters: { q } }) {
   const list = timeline(changes, { limit: EVENTS_MAX, none: q ? "Nothing matches" : "No changes yet" });
 
   return [
-    heading("Activity", `Changes from the agent's history. ${eventsNote()}`),
+    heading(
+      "Activity",
+      `Failures, deploys, weights, reloads and changed keys, from the agent's history. ${eventsNote()}`,
+    ),
     panel(
       "Newest first",
       [searchBox("Search activity", "Member, service or event"), pause],

@@ -1,9 +1,11 @@
 // One member: its state with the reason, its services and checks, its tags, and its history.
 
 import { roundTrip, siteOf } from "../cluster.js";
+import { dialogPanel } from "../dialog.js";
 import { h } from "../dom.js";
-import { DRAIN_COLUMN, drainPanel, instanceDrainCell, memberDrainButton } from "../drain.js";
+import { ACTIONS_COLUMN, instanceActions, memberAction, removeButton } from "../maintenance.js";
 import * as parts from "../parts.js";
+import { listedProblems, problemsPanel } from "../problems.js";
 import { href } from "../router.js";
 import { store } from "../store.js";
 import { pairs } from "../text.js";
@@ -22,29 +24,36 @@ export function memberView({ members }, { subject }) {
     timeline(changes, { limit: CHANGES_MAX, none: "No changes yet", hasNames: false }),
   );
 
+  // The reasons already have the failing checks.
+  const listed = listedProblems().filter(({ node, code }) =>
+    node === subject && !/^(check|service)-failing$/.test(code)
+  );
+  const isDown = listed.some(({ code }) => code === "member-down");
+
   if (!member) {
     const absent = parts.empty("This agent lists no such member", h("a", { href: href("members") }, "See all members"));
     return [
-      parts.heading(parts.untrusted(subject), "Member"),
-      drainPanel(),
+      parts.heading(parts.untrusted(subject), "Member", isDown && removeButton(subject)),
+      dialogPanel(),
+      problemsPanel(listed),
       h("div.panel", null, absent),
       changes.length > 0 && history,
     ];
   }
 
-  const problems = member.problems.length > 0 &&
-    parts.panel("Reasons", null, h("div.body", null, parts.reasons(member.problems)));
+  const others = member.problems.filter(({ state }) => !(isDown && (state === "failed" || state === "unreachable")));
+  const reasons = others.length > 0 && parts.panel("Reasons", null, h("div.body", null, parts.reasons(others)));
   return [
     parts.heading(
       [parts.untrusted(member.name), " ", parts.badge(member.state)],
       ["Member at ", parts.untrusted(member.addr)],
-      memberDrainButton(member),
+      memberAction(member),
     ),
-    drainPanel(),
+    dialogPanel(),
     h(
       "div.columns.member",
       null,
-      h("div", null, problems, servicesPanel(member), history),
+      h("div", null, problemsPanel(listed), reasons, servicesPanel(member), history),
       h("div", null, details(member)),
     ),
   ];
@@ -61,15 +70,15 @@ function servicesPanel({ instances }) {
       [parts.serviceLink(it.name), it.id !== it.name && h("p.muted", null, parts.untrusted(it.id))],
       parts.badge(it.state),
       parts.untrusted(parts.endpoint(it)),
-      parts.checks(it.checks.filter((check) => check.scope === "service")),
+      parts.checks(it.checks.filter((check) => check.scope === "service"), it),
       parts.tags([...it.tags, ...pairs(it.meta)]),
-      ...instanceDrainCell(it),
+      ...instanceActions(it),
     )
   );
   return parts.panel(
     "Services",
     null,
-    parts.table("Services", ["Service", "State", "Endpoint", "Checks", "Tags", ...DRAIN_COLUMN], rows),
+    parts.table("Services", ["Service", "State", "Endpoint", "Checks", "Tags", ...ACTIONS_COLUMN], rows),
   );
 }
 
@@ -87,6 +96,7 @@ function details(member) {
     ["Protocol", `${member.protocol.version}`],
     ["Tags", tags.length ? tags : h("span.muted", null, "none")],
   ];
-  if (checks.length) rows.push(["Member checks", parts.checks(checks)]);
+  if (member.role) rows.push(["Role", parts.untrusted(member.role)]);
+  if (checks.length) rows.push(["Member checks", parts.checks(checks, member)]);
   return parts.panel("Details", null, parts.facts(rows));
 }

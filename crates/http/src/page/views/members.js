@@ -40,7 +40,7 @@ function memberRow(member) {
   return parts.row(
     // Different names can be equal in JSON if they are not UTF-8.
     `${member.addr} ${member.name}`,
-    parts.memberLink(member.name),
+    [parts.memberLink(member.name), member.role && h("p.muted", null, "role ", parts.untrusted(member.role))],
     parts.stateWithReasons(member),
     parts.untrusted(member.addr),
     services,

@@ -1,19 +1,17 @@
-// The first view: services with the reason for each missing instance, the map, and the recent past.
+// The first view: the problems, the services, the map, and the recent past.
 
 import { hasProblem } from "../cluster.js";
 import { h } from "../dom.js";
 import { clusterMap } from "../map.js";
 import * as parts from "../parts.js";
+import { isError, listedProblems, problemsPanel } from "../problems.js";
 import { href } from "../router.js";
 import { store } from "../store.js";
-import { groupBy, number, plural, search } from "../text.js";
+import { number, plural, search } from "../text.js";
 import { allChanges, timeline } from "../timeline.js";
+import { noServices, problemList, serviceCards, serviceTexts } from "./services.js";
 
-// The services share this many lines for their problems, but each has at least `LINES_MIN`.
-const LINES = 18;
-const LINES_MIN = 3;
-const FOLD_MIN = 4;
-const NAMES_MAX = 5;
+const DRAINS_MAX = 6;
 const CHANGES_MAX = 8;
 // From this many services on, the list has a search.
 const SEARCHABLE_MIN = 10;
@@ -22,17 +20,16 @@ const SEARCHABLE_MIN = 10;
 export function overview(cluster, { parameters }) {
   const map = clusterMap(cluster, { group: parameters.group });
   const changes = allChanges().filter((change) => !change.isMinor);
-  const unexplained = cluster.members.filter((member) => hasProblem(member) && !member.instances.some(hasProblem));
 
-  const hasServices = cluster.services.length > 0;
   const recent = timeline(changes, { limit: CHANGES_MAX, none: "No changes yet" });
   const left = [
-    hasServices && servicesPanel(cluster.services, parameters.q),
-    unexplained.length > 0 && membersPanel(unexplained, hasServices),
-    !hasServices && parts.panel("Services", null, noServices()),
+    problemsPanel(listedProblems()),
+    servicesPanel(cluster.services, parameters.q),
+    drainsPanel(cluster.members),
     parts.panel("Recent changes", h("a", { href: href("activity") }, "All activity"), recent),
   ];
-  const right = parts.panel("Cluster", map.control, map.picture);
+  const fullMap = h("a", { href: href("map", "", { group: parameters.group }) }, "Full map");
+  const right = parts.panel("Cluster", [map.control, fullMap], map.picture);
   return [headline(cluster), h("div.columns.overview", null, h("div", null, left), h("div", null, right))];
 }
 
@@ -60,7 +57,7 @@ function verdict(members, services) {
   const subject = (/** @type {{name: string}[]} */ list, /** @type {string} */ noun) =>
     `${plural(list.length, noun)} ${list.length === 1 ? "is" : "are"}`;
   const down = services.filter((service) => service.state === "failed");
-  const degraded = services.filter((service) => service.state === "failing");
+  const degraded = services.filter((service) => service.state === "warning");
   const troubled = members.filter(hasProblem);
   const broken = troubled.filter(({ state }) => state !== "drained" && state !== "leaving");
 
@@ -70,98 +67,37 @@ function verdict(members, services) {
       `${subject(down, "service")} down${degraded.length ? `, ${number(degraded.length)} degraded` : ""}`,
     ];
   }
-  if (degraded.length) return ["failing", `${subject(degraded, "service")} degraded`];
+  if (degraded.length) return ["warning", `${subject(degraded, "service")} degraded`];
   if (broken.length) return [broken[0].state, `${subject(broken, "member")} not healthy`];
+
+  const list = store.lists.problems;
+  if (!list?.document) return list ? ["warning", "The problems are not known"] : ["left", "Loading…"];
+
+  const errors = listedProblems().filter(isError).length;
+  if (errors) return ["failed", `${plural(errors, "problem")} ${errors === 1 ? "needs" : "need"} attention`];
   if (troubled.length) return ["drained", `${subject(troubled, "member")} drained or leaving`];
   return ["healthy", services.length ? "All services are healthy" : "All members are healthy"];
 }
 
-function noServices() {
-  if (!store.instances) return parts.awaitedServices();
-  return parts.empty("No services yet", [
-    "Add one to the setting ",
-    parts.code("services"),
-    " of a member, or run ",
-    parts.code("serf services register -name=web -port=80"),
-  ]);
-}
-
-/** @param {Service[]} services @param {string | undefined} query */
+/** It has no reasons, because those are in the panels around it. @param {Service[]} services @param {string} [query] */
 function servicesPanel(services, query) {
-  const found = search(services, query, ({ name, instances }) => [name, ...instances.flatMap((it) => it.tags)]);
-  const { shown, more } = parts.firstRows(found);
-  const troubled = shown.filter(hasProblem);
-  const healthy = shown.filter((service) => !hasProblem(service));
-  const lines = Math.max(LINES_MIN, Math.floor(LINES / troubled.length));
+  if (!services.length) return parts.panel("Services", null, noServices());
 
+  const { shown, more } = parts.firstRows(search(services, query, serviceTexts));
   return parts.panel(
     "Services",
     (services.length >= SEARCHABLE_MIN || Boolean(query)) && parts.searchBox("Search services", "Name or tag"),
-    troubled.map((service) => {
-      const missing = service.instances.filter(hasProblem).map((instance) => ({ ...instance, name: instance.node }));
-      return h(
-        "div.service",
-        { key: service.name },
-        summary(service),
-        problemList(missing, lines, href("services", service.name)),
-      );
-    }),
-    healthy.length > 0 && h("div.healthy", null, healthy.map((it) => h("div.service", { key: it.name }, summary(it)))),
-    found.length === 0 && parts.empty("No service matches"),
+    shown.length ? serviceCards(shown) : parts.empty("No service matches"),
     more,
   );
 }
 
-/** @param {Service} service */
-function summary({ name, state, available, instances }) {
-  const count = h("span.count", null, h("b", null, number(available)), ` of ${number(instances.length)}`);
-  return h("h3", null, parts.symbol(state), parts.serviceLink(name), " ", count, parts.bar(instances));
-}
-
-/** The members whose problem no service shows. @param {Member[]} members @param {boolean} hasServices */
-function membersPanel(members, hasServices) {
-  const title = hasServices ? "Other members with problems" : "Members with problems";
-  return parts.panel(title, null, problemList(members, hasServices ? 2 * LINES_MIN : LINES, href("members")));
-}
-
-/** @typedef {Judged & {name: string}} Subject */
-
-/** Many subjects with the same problems share a line, such as the members of a rack. @param {Subject[]} subjects */
-function foldEqual(subjects) {
-  const groups = groupBy(subjects, ({ problems }) => problems.map((problem) => problem.text).join());
-  return [...groups.values()].flatMap((group) => group.length >= FOLD_MIN ? [group] : group.map((it) => [it]));
-}
-
-/** @param {Subject[]} subjects @param {number} limit @param {string} all The URL of the whole list. */
-function problemList(subjects, limit, all) {
-  const groups = foldEqual(subjects);
-  const rest = groups.slice(limit).flat().length;
-  const more = rest > 0 && h("li", null, h("a.rest", { href: all }, `${number(rest)} more`));
-  const letters = Math.max(...groups.slice(0, limit).map(([{ name }]) => name.length));
-  return h(
-    "ul.problems",
-    { "--letters": letters },
-    groups.slice(0, limit).map((group) => problemLine(group, all)),
-    more,
-  );
-}
-
-/** @param {Onset} onset */
-const startOf = ({ since = "" }) => Date.parse(since);
-
-/** @param {Subject[]} group @param {string} all */
-function problemLine(group, all) {
-  const [{ name, state, problems }] = group;
-  const isFolded = group.length > 1;
-  const who = isFolded ? h("a.name", { href: all }, `${number(group.length)} members`) : parts.memberLink(name);
-  const names = isFolded && h("p.muted", null, parts.memberLinks(group.map((it) => it.name), NAMES_MAX));
-
-  const causes = problems.map((problem, index) => {
-    const equals = group.map((it) => it.problems[index]);
-    const isShared = equals.every((it) => it?.detail === problem.detail);
-    const detail = isShared ? problem.detail : problem.detail && `such as: ${problem.detail}`;
-    const [earliest] = equals.filter((it) => it?.since).sort((a, b) => startOf(a) - startOf(b));
-    return [h("p", null, parts.cause({ ...problem, detail })), h("span", null, parts.since(earliest))];
+/** What is out of rotation on purpose, and so is not in the list of problems. @param {Member[]} members */
+function drainsPanel(members) {
+  const subjects = members.flatMap((member) => {
+    const problems = member.problems.filter(({ state }) => state === "drained" || state === "leaving");
+    return problems.length ? [{ name: member.name, state: problems[0].state, problems }] : [];
   });
-  return h("li", { key: name }, h("span", null, parts.symbol(state), who), causes, names);
+  return subjects.length > 0 &&
+    parts.panel("Drained or leaving", null, problemList(subjects, DRAINS_MAX, href("members")));
 }

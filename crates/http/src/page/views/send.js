@@ -1,11 +1,12 @@
 // Sends a query and shows its responses, and fires an event.
 
 import { access, PageError, readStream, request, REQUEST_TIMEOUT_MS } from "../api.js";
+import { ask, closeDialog, dialogPanel } from "../dialog.js";
 import { h } from "../dom.js";
 import { Form } from "../forms.js";
 import * as parts from "../parts.js";
 import { changed, store } from "../store.js";
-import { payloadText, plural, printable, words } from "../text.js";
+import { payloadText, plural, printable, shellWord, words } from "../text.js";
 import { timeline } from "../timeline.js";
 
 const QUERY_SECONDS_MAX = 300;
@@ -27,21 +28,68 @@ export function sendView() {
     return [title, h("div.panel", null, parts.empty("This address is read-only", advice))];
   }
 
-  const sent = store.events.filter((it) => it.state === "event" && !it.isMinor).reverse();
+  const sent = store.events.filter((it) => it.message).reverse();
   const latest = timeline(sent, { limit: EVENTS_SHOWN, none: "None since this page opened" });
   return [
     title,
+    dialogPanel(),
     h(
       "div.columns",
       null,
-      h("div", null, parts.panel("Query", null, queryForm(), responses())),
+      h("div", null, parts.panel("Query", null, queryForm(), responses()), rollingDeploy()),
       h("div", null, parts.panel("Event", null, eventForm()), parts.panel("Latest events and queries", null, latest)),
     ),
   ];
 }
 
+/**
+ * Asks before a message reaches the whole cluster, which Enter in the first field is enough for.
+ * @param {string} kind @param {Form} form @param {() => Promise<string>} send
+ */
+function sendToAll(kind, form, send) {
+  const count = store.members?.filter(({ status }) => status === "alive").length ?? 0;
+  if (count <= 1) return send();
+
+  const values = { ...form.values };
+  ask({
+    title: "Send to all members",
+    subject: [`${kind} `, h("b", null, parts.untrusted(values.name))],
+    effect: `all ${plural(count, "member")} run their handlers at the same time.`,
+    confirm: "Send to all",
+    isDestructive: true,
+    send() {
+      if (JSON.stringify(values) !== JSON.stringify(form.values)) {
+        throw new PageError("the form has changed; send it again");
+      }
+      closeDialog();
+      form.run(send);
+      return { result: "" };
+    },
+  }, /** @type {HTMLElement} */ (document.activeElement));
+  return Promise.resolve("");
+}
+
+/** A rolling deploy must not depend on an open tab, so the page only writes its command. */
+function rollingDeploy() {
+  const tags = words(query.get("tags")).flatMap((tag) => ["-where", tag]);
+  const nodes = words(query.get("nodes")).map((node) => `-node=${node}`);
+  const message = [query.get("name") || "NAME", query.get("payload")].filter(Boolean);
+  if (message.some((text) => text.startsWith("-"))) message.unshift("--");
+  const command = ["serf", "query", "-at-a-time=1", "-stop-on-failure", ...tags, ...nodes, ...message];
+
+  return parts.panel(
+    "Rolling deploy",
+    null,
+    h("div.body", null, [
+      h("p.muted", null, "The form reaches all selected members at once. To go one at a time, run this on any member:"),
+      h("pre.command", null, printable(command.map(shellWord).join(" "))),
+    ]),
+  );
+}
+
 function queryForm() {
-  return query.markup("Send a query", sendQuery, [
+  const isFiltered = words(query.get("tags") + query.get("nodes")).length > 0;
+  return query.markup("Send a query", isFiltered ? sendQuery : () => sendToAll("Query", query, sendQuery), [
     query.field("name", "Query name", { required: true }),
     query.field("payload", "Query payload"),
     query.field("timeout", "Timeout (s)", {
@@ -58,7 +106,7 @@ function queryForm() {
 }
 
 function eventForm() {
-  return event.markup("Fire an event", fireEvent, [
+  return event.markup("Fire an event", () => sendToAll("Event", event, fireEvent), [
     event.field("name", "Event name", { required: true }),
     event.field("payload", "Event payload"),
     h("div.actions", null, h("button.primary", null, "Fire event"), event.status()),

@@ -1,25 +1,28 @@
 // One service: its instances, and its history.
 
 import { siteOf } from "../cluster.js";
+import { dialogPanel } from "../dialog.js";
 import { h } from "../dom.js";
-import { DRAIN_COLUMN, drainPanel, instanceDrainCell } from "../drain.js";
+import { ACTIONS_COLUMN, instanceActions } from "../maintenance.js";
 import * as parts from "../parts.js";
 import { href, hrefWith } from "../router.js";
-import { store } from "../store.js";
-import { compare, number, pairs, plural, search } from "../text.js";
+import { listFor, store } from "../store.js";
+import { compare, groupBy, number, pairs, percent, plural, search } from "../text.js";
 import { historyOf, timeline } from "../timeline.js";
 
 const CHANGES_MAX = 20;
 // The ports and the tags in the heading.
 const LISTED_MAX = 20;
+// A service with Consul's definition can have any name.
+const DNS_LABEL = /^[a-z0-9][\w-]{0,62}$/;
 
 /** @param {Cluster} cluster @param {Route} route */
 export function serviceView({ services }, { subject, parameters }) {
   const service = services.find(({ name }) => name === subject.toLowerCase());
   if (!service) {
-    const overview = h("a", { href: href("") }, "See all services");
-    const absent = store.instances ? parts.empty("No member has this service", overview) : parts.awaitedServices();
-    return [parts.heading(parts.untrusted(subject), "Service"), drainPanel(), h("div.panel", null, absent)];
+    const all = h("a", { href: href("services") }, "See all services");
+    const absent = store.instances ? parts.empty("No member has this service", all) : parts.awaitedServices();
+    return [parts.heading(parts.untrusted(subject), "Service"), dialogPanel(), h("div.panel", null, absent)];
   }
 
   const { name, state, available, instances } = service;
@@ -40,21 +43,57 @@ export function serviceView({ services }, { subject, parameters }) {
       subtitle,
       h("div.share", null, count, parts.bar(instances)),
     ),
-    drainPanel(),
+    dialogPanel(),
+    discoveryPanel(service),
     instancesPanel(search(instances, parameters.q, textsOf), totalWeight),
     parts.panel("History", null, timeline(changesOf(service), { limit: CHANGES_MAX, none: "No changes yet" })),
   ];
+}
+
+/** How clients find the service, and where it runs. @param {Service} service */
+function discoveryPanel({ name, instances }) {
+  const dnsName = DNS_LABEL.test(name) && `${name}.service.${store.summary?.dns_domain ?? "serf"}`;
+  const local = listFor("local", name)?.document;
+
+  /** @type {[string, Content][]} */
+  const rows = [["DNS name", dnsName ? parts.code(dnsName) : "none, because the name is not a valid host name"]];
+  if (store.summary?.site) rows.push(["Sites", sitesOf(instances)]);
+  if (Array.isArray(local)) rows.push(["Local group", [sitesOf(local), dnsName && parts.code(`local.${dnsName}`)]]);
+  return h("section.panel", { "aria-label": "Discovery" }, parts.facts(rows));
+}
+
+/** Each site with the number of its available instances. @param {ListedInstance[]} instances */
+function sitesOf(instances) {
+  const sites = [...groupBy(instances, ({ site = "" }) => site)].sort(([a], [b]) => compare(a, b));
+  return sites.map(([site, own]) => {
+    const link = h("a", { href: hrefWith({ q: `site=${site}` }) }, parts.untrusted(site));
+    return [
+      h("span.check", null, link, ` ${number(own.filter((it) => it.available).length)} of ${number(own.length)}`),
+      " ",
+    ];
+  });
 }
 
 /** @param {string[]} texts */
 const distinct = (texts) => [...new Set(texts)].sort(compare).slice(0, LISTED_MAX);
 
 /** @param {Instance} it */
-const textsOf = (it) => [it.node, it.id, parts.endpoint(it), it.state, it.status, ...it.tags, ...pairs(it.meta)];
+const textsOf = (
+  it,
+) => [
+  it.node,
+  it.id,
+  parts.endpoint(it),
+  it.state,
+  it.status,
+  it.site ? `site=${it.site}` : "",
+  ...it.tags,
+  ...pairs(it.meta),
+];
 
 /** The weight, and its share among the available instances. @param {Instance} instance @param {number} total */
 function weightOf({ weight, available }, total) {
-  const share = available && total > 0 && ` · ${Number((100 * weight / total).toPrecision(3))} %`;
+  const share = available && total > 0 && ` · ${percent(weight, total)}`;
   return h("span.weight", null, number(weight), h("span.muted", null, share));
 }
 
@@ -66,15 +105,15 @@ function instancesPanel(instances, totalWeight) {
       JSON.stringify([it.id, it.node]),
       [parts.memberLink(it.node), it.id !== it.name && h("p.muted", null, parts.untrusted(it.id))],
       parts.stateWithReasons(it),
-      parts.untrusted(parts.endpoint(it)),
+      [parts.untrusted(parts.endpoint(it)), it.site && h("p.muted", null, "site ", parts.untrusted(it.site))],
       weightOf(it, totalWeight),
-      parts.checks(it.checks),
+      parts.checks(it.checks, it),
       parts.tags([...it.tags, ...pairs(it.meta)]),
-      ...instanceDrainCell(it),
+      ...instanceActions(it),
     )
   );
 
-  const columns = ["Member", "State", "Endpoint", "Weight", "Checks", "Tags and metadata", ...DRAIN_COLUMN];
+  const columns = ["Member", "State", "Endpoint", "Weight", "Checks", "Tags and metadata", ...ACTIONS_COLUMN];
   const list = rows.length ? parts.table("Instances", columns, rows) : parts.empty("No instance matches");
   return parts.panel("Instances", parts.searchBox("Search instances", "Member, state, tag or key=value"), list, more);
 }

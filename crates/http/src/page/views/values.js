@@ -2,12 +2,14 @@
 
 import { access, PageError, request, statusOf } from "../api.js";
 import { refresh } from "../connection.js";
+import { dialogPanel } from "../dialog.js";
 import { h } from "../dom.js";
 import { Form } from "../forms.js";
 import * as parts from "../parts.js";
 import { href } from "../router.js";
 import { redraw, store } from "../store.js";
 import { age, clock, groupBy, plural, printable, printableLines } from "../text.js";
+import { versionsPanel } from "./versions.js";
 
 const PREVIEW_MAX = 80;
 
@@ -42,6 +44,7 @@ export function valuesView({ subject, parameters }) {
     list(values, folder, subject, parameters.q),
   );
   const detail = valuePanel(values.find(({ key }) => key === subject), subject);
+  const versions = subject && task?.action !== "create" && versionsPanel(subject);
 
   return [
     parts.heading(
@@ -49,7 +52,8 @@ export function valuesView({ subject, parameters }) {
       `${plural(values.length, "key")}. Every member has a copy. The last write wins.`,
       create,
     ),
-    detail ? h("div.columns.values", null, h("div", null, keys), h("div", null, detail)) : keys,
+    dialogPanel(),
+    detail ? h("div.columns.values", null, h("div", null, keys), h("div", null, detail, versions)) : keys,
   ];
 }
 
@@ -61,7 +65,9 @@ const button = (text, onclick, style = "") => h(`button${style}`, { key: text, t
 
 /** @param {SharedValue[]} values @param {string} folder @param {string} selected @param {string} [query] */
 function list(values, folder, selected, query) {
-  if (!values.length) return parts.empty("No shared values yet", "Try ", parts.code("serf kv put flags/dark-mode on"));
+  if (!values.length && !query) {
+    return parts.empty("No shared values yet", "Try ", parts.code("serf kv put flags/dark-mode on"));
+  }
 
   // A search covers all folders.
   const prefix = query ? "" : folder;
@@ -89,7 +95,12 @@ function list(values, folder, selected, query) {
     const name = parts.untrusted(path.slice(prefix.length) || path);
     return h("li", { key: path }, h("a", attributes, name, " ", h("bdi.detail", null, printable(preview))));
   });
-  return [prefix && trail(prefix), items.length ? h("ul.key-list", null, items) : parts.empty("No key matches"), more];
+  const deleted = query && h("a", { href: href("values", query) }, "Look for a deleted key with this name");
+  return [
+    prefix && trail(prefix),
+    items.length ? h("ul.key-list", null, items) : parts.empty("No key matches", deleted),
+    more,
+  ];
 }
 
 /** Links to the folders that contain this one. @param {string} folder */
@@ -157,7 +168,7 @@ function editor(entry) {
     isOutdated &&
     h(
       "p.cause",
-      { role: "alert", "data-state": "failing" },
+      { role: "alert", "data-state": "warning" },
       "This value has changed meanwhile. Saving replaces that change.",
     ),
     h("div.actions", null, h("button.primary", null, "Save"), button("Cancel", cancel), form.status()),

@@ -1,0 +1,129 @@
+// The buttons that drain a member or an instance, set a weight, and remove a member that is gone.
+
+import { access } from "./api.js";
+import { currentCluster, serviceName } from "./cluster.js";
+import { changeMember, dialogButton } from "./dialog.js";
+import { h } from "./dom.js";
+import { code, untrusted } from "./parts.js";
+import { store } from "./store.js";
+import { percent } from "./text.js";
+
+const WEIGHT_MAX = 65_535;
+
+/** The head of the column for `instanceActions`, unless the address is read-only. */
+export const ACTIONS_COLUMN = access === "read-only" ? [] : ["Actions"];
+
+/** @param {Member} member */
+export function memberAction({ name, status, tags }) {
+  if (access === "read-only") {
+    return h("span.muted", null, "This address is read-only. To make changes, set ", code("rpc_auth"), ".");
+  }
+  if (status === "failed" || status === "left") return removeButton(name);
+  return status === "alive" && drainButton({ node: name, isDrained: tags.drained === "true" });
+}
+
+/** @param {Instance} instance @returns {Content[]} One cell, or none. */
+export function instanceActions(instance) {
+  if (access === "read-only") return [];
+
+  const { node, id, status, weight, isDrained } = instance;
+  if (status === "failed" || status === "leaving") return [null];
+
+  const drain = status === "drained" && !isDrained
+    ? drainButton({ node, isDrained: true }, "End member drain")
+    : drainButton({ node, serviceId: id, isDrained });
+  // The status of an instance with the weight 0 does not show whether it also has a drain.
+  return [h("div.actions", null, weightButton(instance), weight > 0 && drain)];
+}
+
+/** @param {string} node @param {string} [serviceId] */
+function subjectOf(node, serviceId) {
+  const member = h("b", null, untrusted(node));
+  return serviceId ? ["Service ", h("b", null, untrusted(serviceId)), " on ", member] : ["Member ", member];
+}
+
+/** @param {DrainTarget} target */
+function drainButton(target, text = target.isDrained ? "End drain" : "Drain") {
+  const { node, serviceId = "", isDrained } = target;
+  const name = serviceId ? `${serviceId} on ${node}` : node;
+
+  return dialogButton(text, isDrained ? `${text} of ${name}` : `${text} ${name}`, {
+    title: "Drain",
+    subject: subjectOf(node, serviceId),
+    effect: effectOfDrain(target),
+    fields: isDrained ? undefined : reasonField,
+    confirm: isDrained ? "End drain now" : "Drain now",
+    async send(form) {
+      const parameters = { service: serviceId, reason: form.get("reason").trim() };
+      const response = await changeMember(isDrained ? "DELETE" : "PUT", node, "/drain", parameters);
+      const { drained, warning } = await response.json();
+      return { result: drained ? "Drained." : "Drain ended.", warning };
+    },
+  });
+}
+
+/** @param {PageForm} form */
+const reasonField = (form) => form.field("reason", "Reason (optional)", { placeholder: "At most 200 bytes" });
+
+/** @param {DrainTarget} target */
+function effectOfDrain({ serviceId, isDrained }) {
+  if (isDrained && serviceId) return "the instance returns to service, unless it fails or its member is drained.";
+  if (isDrained) return "its instances return to service, unless they fail or have a drain of their own.";
+  return `a drain takes ${serviceId ? "this instance" : "all its instances"} out of service.`;
+}
+
+/** @param {Instance} instance */
+function weightButton(instance) {
+  const { node, id } = instance;
+
+  return dialogButton("Weight", `Weight of ${id} on ${node}`, {
+    title: "Weight",
+    subject: subjectOf(node, id),
+    effect: "the weight sets its share of the traffic. Leave it empty to go back to the configured weight.",
+    values: { weight: `${instance.weight}` },
+    fields: (form) => [
+      form.field("weight", "New weight", { type: "number", min: 0, max: WEIGHT_MAX }),
+      h("p.preview", { role: "status" }, form.get("weight") && effectOfWeight(instance, Number(form.get("weight")))),
+    ],
+    confirm: "Set weight",
+    async send(form) {
+      const wanted = form.get("weight") && `${Number(form.get("weight"))}`;
+      const response = await changeMember(wanted ? "PUT" : "DELETE", node, "/weight", { service: id, weight: wanted });
+      const { weight, warning } = await response.json();
+      return { result: `The weight is now ${weight}.`, warning };
+    },
+  });
+}
+
+/** @param {Instance} instance @param {number} weight */
+function effectOfWeight(instance, weight) {
+  if (!Number.isInteger(weight) || weight < 0 || weight > WEIGHT_MAX) {
+    return `Enter a whole number from 0 to ${WEIGHT_MAX}.`;
+  }
+
+  const all = currentCluster().services.find(({ name }) => name === serviceName(instance))?.instances ?? [];
+  const others = all.filter((it) => it.available && !(it.node === instance.node && it.id === instance.id));
+  const total = others.reduce((sum, it) => sum + it.weight, weight);
+
+  if (!total) return h("span.cause", { "data-state": "failed" }, "This leaves the service with no available instance.");
+  if (!weight) return "This takes the instance out of rotation.";
+  return `While it is available, it gets ${percent(weight, total)} of the traffic.`;
+}
+
+/** @param {string} node */
+export function removeButton(node) {
+  const doubt = store.summary?.cut_off ? " This agent reaches no peer, so the member may still be running." : "";
+
+  return access !== "read-only" && dialogButton("Remove", `Remove ${node}`, {
+    title: "Remove a member",
+    subject: subjectOf(node),
+    effect:
+      `all members forget it and its services, and stop trying to reach it. Only do this if it is gone for good.${doubt}`,
+    confirm: "Remove now",
+    isDestructive: true,
+    async send() {
+      await changeMember("DELETE", node, "", { prune: "true" });
+      return { result: "Removed." };
+    },
+  });
+}

@@ -1,0 +1,180 @@
+"""The list of problems, the timeline of changes, and the jobs of an incident."""
+
+import json
+import shlex
+from pathlib import Path
+from urllib.parse import quote
+from urllib.request import Request
+
+from harness import HTTP, run, until
+from selenium.webdriver import Keys
+
+from .agents import PageAgent
+from .browser import Page
+from .foreign_text import ESCAPED, HOSTILE, assert_inert
+
+WEB = {"name": "web", "port": 80}
+SIMULATE = """
+    const [path, body, status] = arguments;
+    const original = fetch;
+    window.fetch = (url, options) => url.pathname === path ? Response.json(body, { status }) : original(url, options);"""
+
+
+def service_beyond_its_role_is_a_problem(page: Page) -> None:
+    run(f"{PageAgent.program} trust init -new ops-1 -out=ops-1.json")
+    admin = PageAgent("ops-1", data_dir="ops-1", **json.loads(Path("ops-1.json").read_text()))
+    admin.command("trust role web -service=web")
+    invitation = json.loads(admin.command("invite web-1 -role=web"))
+    PageAgent("web-1", admin, data_dir="web-1", services=[WEB, {"name": "shop", "port": 81}], **invitation)
+
+    page.open(admin)
+    page.shows("[data-problem=beyond-role]", "web-1 beyond-role", "does not allow", "serf trust role web -add")
+    page.shows("h1", "1 problem needs attention")
+    page.go("members/web-1")
+    page.shows(".facts", "Role web")
+    with HTTP.open(Request(f"{admin.url}v1/members", headers={"Host": "proxy.localhost"})) as public:
+        assert [member.get("role") for member in json.load(public)["members"]] == [None, None]
+
+    page.go("")
+    admin.command("trust role web -add -service=shop")
+    page.shows("h1", "All services are healthy")
+    assert not page.count("[data-problem=beyond-role]")
+
+
+def many_problems_are_capped_and_stay_text(page: Page) -> None:
+    page.open(PageAgent("lb-1"))
+    problem = {"code": "data-dir", "severity": "error", "address": "", "problem": HOSTILE, "remedy": f"`serf {HOSTILE}`"}
+    problems = [problem | {"node": f"web-{number}"} for number in range(500)]
+    problems.append(problem | {"node": HOSTILE, "code": "rpc-open", "severity": "warning"})
+    page.script(SIMULATE, "/v1/problems", {"problems": problems}, 200)
+
+    page.shows("[data-problem=rpc-open]", f"{ESCAPED} rpc-open {ESCAPED} serf {ESCAPED}")
+    page.shows(".panel-head", "500 errors, 1 warning")
+    assert page.count("[data-problem]") == 4
+    assert_inert(page)
+    page.activate("497 more like this")
+    page.shows(".more", "First 200 of 500")
+
+    page.go("")
+    page.script(SIMULATE, "/v1/problems", {"error": "too busy"}, 503)
+    page.shows("h1", "The problems are not known")
+    page.shows(".empty", "too busy")
+
+
+def dead_member_has_a_next_step_and_is_removed(page: Page) -> None:
+    local = PageAgent("lb-1", services=[WEB])
+    member = PageAgent("web-1", local, services=[WEB | {"checks": [{"run": "true"}]}])
+    page.open(local, "members/web-1")
+    until("the passing check", lambda: page.count(".check [aria-label=passing]"), 1)
+    assert "Remove" not in page.texts("button")
+
+    member.stop()
+    page.shows("[data-problem=member-down]", "It is down", "since ", "serf force-leave web-1")
+    until("the unknown check", lambda: page.count(".check [aria-label=unknown]"), 1)
+    page.go("")
+    assert page.count("[data-problem=member-down]") == 1 and not page.texts(".problems")
+
+    page.go("members/web-1")
+    page.activate("Remove web-1")
+    page.press(Keys.ENTER)
+    assert not page.count(".dialog") and local.statuses()["web-1"] == "failed"
+    page.activate("Remove web-1")
+    page.activate("Remove now")
+    page.shows(".status", "Removed.")
+    page.shows(".empty", "no such member")
+
+
+def weight_is_previewed_set_and_reset(page: Page) -> None:
+    local = PageAgent("web-1", services=[WEB])
+    PageAgent("web-2", local, services=[WEB])
+    page.open(local, "services/web")
+    page.lists("1 · 50 %", "1 · 50 %", selector=".weight")
+
+    for text, preview, weights in [("9", "90 %", ["1 · 10 %", "9 · 90 %"]), ("", "", ["1 · 50 %", "1 · 50 %"]),
+                                   ("0", "out of rotation", ["0", "1 · 100 %"])]:
+        page.activate("Weight of web on web-2")
+        page.fill("New weight", text)
+        page.shows(".preview", preview)
+        page.press(Keys.ENTER)
+        page.shows(".status", "The weight is now")
+        page.lists(*weights, selector=".weight")
+    assert page.count("h1 [data-state=healthy]") == 1
+
+    page.activate("Weight of web on web-1")
+    page.fill("New weight", "0")
+    page.shows(".preview", "no available instance")
+
+
+def change_of_a_value_is_undone(page: Page) -> None:
+    key, flags = "a/../b&c", 2**64 - 1
+    agent = PageAgent("lb-1")
+    agent.put(key, b"\xff\x00", flags)
+    agent.put(key, b"bad")
+    page.open(agent, f"values/{quote(key)}")
+    page.lists("bad", "binary, base64: /wA=", selector=".versions pre")
+
+    # Another write renumbers the versions while the page asks.
+    page.activate("Restore version 1")
+    assert page.focused() == "Cancel"
+    agent.request(f"DELETE v1/kv/{quote(key, safe='')}")
+    page.activate("Restore now")
+    page.shows(".status", "may have changed")
+    page.check_console("status of 409")
+
+    page.shows(".versions li", "by lb-1 deleted current")
+    page.activate("Restore version 2")
+    page.activate("Restore now")
+    until("the old value", agent.values, {key: {"value_base64": "/wA=", "flags": flags}})
+
+
+def service_shows_its_dns_name_and_sites(page: Page) -> None:
+    local = PageAgent("web-1", site="ams", services=[WEB])
+    PageAgent("web-2", local, site="fra", services=[WEB])
+    page.open(local, "services/web")
+    page.shows(".facts", "DNS name web.service.serf Sites ams 1 of 1 fra 1 of 1 Local group ams 1 of 1 local.web.service.serf")
+
+    local.request("PUT v1/local/drain")
+    page.shows(".facts", "Local group ams 0 of 1 fra 1 of 1")
+    page.activate("fra")
+    page.lists("web-2")
+
+
+def send_asks_before_it_reaches_everyone_and_offers_a_rolling_deploy(page: Page) -> None:
+    local = PageAgent("lb-1")
+    PageAgent("web-1", local, tags={"role": "web"}, event_handlers=["query:deploy=cat > deployed"])
+    page.open(local, "send")
+    for field in "Event name", "Query name":
+        page.submit(field, "deploy")
+        page.shows(".dialog", "deploy: all 2 members")
+        page.activate("Cancel")
+    assert not Path("deployed").exists() and not page.texts(".timeline li")
+
+    payload = "-it's $HOME"
+    page.fill("Query payload", payload)
+    page.fill("Only with tags", "role=web")
+    [command] = page.texts(".command")
+    assert "-at-a-time=1" in shlex.split(command)
+    local.command(command.removeprefix("serf "))
+    assert Path("deployed").read_text().strip() == payload
+
+
+def actions_appear_once_with_their_sender(page: Page) -> None:
+    local = PageAgent("lb-1", services=[WEB])
+    other = PageAgent("ops-1", local)
+    page.open(local, "activity")
+
+    for command, line in [
+        ("services weight -node=lb-1 web 5", "lb-1 changed the weight from 1 to 5 service web, from ops-1"),
+        ("kv put flags/dark on", "flags/dark"),
+        ("event deploy v2", "ops-1 sent the event 'deploy'"),
+        # Nothing but the history changes.
+        ("reload", "ops-1 reloaded the configuration"),
+    ]:
+        other.command(command)
+        page.shows(".timeline li", line)
+    until("one line for the event", lambda: sum("deploy" in line for line in page.texts(".timeline li")), 1)
+
+
+TESTS = [service_beyond_its_role_is_a_problem, many_problems_are_capped_and_stay_text, dead_member_has_a_next_step_and_is_removed,
+         weight_is_previewed_set_and_reset, change_of_a_value_is_undone, service_shows_its_dns_name_and_sites,
+         send_asks_before_it_reaches_everyone_and_offers_a_rolling_deploy, actions_appear_once_with_their_sender]
