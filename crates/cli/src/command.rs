@@ -143,6 +143,11 @@ impl Command {
         Flags::parse(self.syntax(), words)
     }
 
+    /// What the words would mean if flags could follow arguments.
+    pub(crate) fn parse_in_any_order(&self, words: &[Text]) -> Result<Flags, FlagError> {
+        Flags::parse(Syntax { has_trailing_flags: true, ..self.syntax() }, words)
+    }
+
     fn syntax(&self) -> Syntax {
         Syntax {
             flags: self.flags().collect(),

@@ -141,8 +141,13 @@ pub(crate) struct Syntax {
 }
 
 impl Syntax {
+    /// `-dry` and `-dry-run` are two spellings of one flag.
     fn flag(&self, name: &str) -> Option<Flag> {
-        self.flags.iter().copied().find(|flag| flag.name == name)
+        let is_preview = |name| matches!(name, "dry" | "dry-run");
+        self.flags
+            .iter()
+            .copied()
+            .find(|flag| flag.name == name || (is_preview(flag.name) && is_preview(name)))
     }
 
     /// The first word that is neither a flag nor a flag's value. Unknown flags count as switches.
@@ -167,18 +172,25 @@ pub(crate) struct Flags {
     pub(crate) arguments: Vec<Text>,
     /// The number of arguments before `--`, if that ended the flags. Later arguments are never meant as flags.
     ended_at: Option<usize>,
+    /// Each flag whose value was the next word although that names a flag, with the flag that it names.
+    pub(crate) taken_as_values: Vec<(Flag, Flag)>,
 }
 
 impl Flags {
     /// An empty command line.
     pub(crate) fn new(syntax: Syntax) -> Self {
-        Self { syntax, given: Vec::new(), arguments: Vec::new(), ended_at: None }
+        Self { syntax, given: Vec::new(), arguments: Vec::new(), ended_at: None, taken_as_values: Vec::new() }
     }
 
     /// Parses a command line.
     pub(crate) fn parse(syntax: Syntax, words: &[Text]) -> Result<Self, FlagError> {
         let (mut flags, mut words) = (Self::new(syntax), words.iter());
         while let Some(word) = words.next() {
+            // `NAME -- PAYLOAD`. As the last word, `--` is itself the payload.
+            if *word == "--" && flags.ended_at.is_none() && flags.arguments.len() == 1 && words.len() == 1 {
+                flags.ended_at = Some(1);
+                continue;
+            }
             let takes_flags =
                 flags.ended_at.is_none() && (flags.arguments.is_empty() || flags.syntax.has_trailing_flags);
             let follows_data = flags.syntax.handles_data && !flags.arguments.is_empty();
@@ -208,6 +220,10 @@ impl Flags {
                 return Err(FlagError { message, unknown: Some(name) });
             };
             let value = value.or_else(|| (flag.kind == Kind::Switch).then_some(b"true"));
+            if value.is_none() {
+                let next = words.as_slice().first().and_then(flag_name).and_then(|it| flags.syntax.flag(&it));
+                flags.taken_as_values.extend(next.map(|next| (flag, next)));
+            }
             let value = value.or_else(|| words.next().map(Text::as_bytes));
             let value =
                 value.ok_or_else(|| flag.with_example(&format!("flag needs an argument: -{name}")))?;
@@ -220,9 +236,25 @@ impl Flags {
 
     /// The value in JSON. `None` if the flag was not on the command line.
     pub(crate) fn given(&self, name: &str) -> Option<Value> {
-        let kind = self.row(name).kind;
+        let Flag { name, kind, .. } = self.row(name);
         let (_, last) = self.given.iter().rfind(|(given, _)| *given == name)?;
         Some(if kind == Kind::List { self.list(&[name]).into() } else { last.clone() })
+    }
+
+    /// Each flag on the command line with its value, in order.
+    pub(crate) fn all_given(&self) -> Vec<(Flag, String)> {
+        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        self.given.iter().map(|(name, value)| (self.row(name), text(value))).collect()
+    }
+
+    /// Whether the command has this flag.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.syntax.flag(name).is_some()
+    }
+
+    /// The arguments before `--`, and those after it.
+    pub(crate) fn split_arguments(&self) -> (&[Text], &[Text]) {
+        self.arguments.split_at(self.ended_at.unwrap_or(self.arguments.len()))
     }
 
     /// Whether the command line or the flag's variable replaces the default.
@@ -288,6 +320,11 @@ impl Flags {
         // Only the variable of a switch can be invalid.
         self.given(name).or_else(|| flag.parse(text).ok()).unwrap_or(Value::Bool(true))
     }
+}
+
+/// The name in a word that looks like a flag.
+pub(crate) fn flag_name(word: &Text) -> Option<String> {
+    split(word).map(|(name, _)| name)
 }
 
 /// Splits `-name=value` or `--name=value`. `None` if the word has no dash.

@@ -76,8 +76,8 @@ pub(crate) fn for_flag(command: &Command, name: &str) -> Option<String> {
 /// A note about arguments of a command that takes none. It ignores them, as in HashiCorp's Serf.
 pub(crate) fn for_ignored_arguments(command: &Command, flags: &Flags) -> Option<String> {
     let takes_none = command.connects && command.usage.trim_end_matches(['.', ' ']) == "[options]";
-    // These two reject a name instead.
-    if !takes_none || matches!(command.name, "leave" | "restart") {
+    // These reject a name instead.
+    if !takes_none || matches!(command.name, "leave" | "reload" | "restart") {
         return None;
     }
     let word = flags.arguments.first()?.to_string();

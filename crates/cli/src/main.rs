@@ -3,12 +3,14 @@
 
 mod command;
 mod commands;
+mod doubts;
 mod flags;
 mod help;
 mod hints;
 mod output;
 mod overview;
 mod request;
+mod suggestion;
 mod table;
 
 use std::io::{self, ErrorKind, IsTerminal};
@@ -18,7 +20,7 @@ use serfdom_client::{Text, os_error};
 
 use crate::command::{Command, Failure};
 use crate::flags::FlagError;
-use crate::output::{Output, error_line, note};
+use crate::output::{Output, error_line, escape_control, note};
 use crate::request::{Request, Terminals, classify};
 
 fn main() -> ExitCode {
@@ -72,9 +74,12 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
             return 1;
         }
     };
-    if let Some(word) = flags.flag_after_arguments().filter(|_| command.connects) {
-        let remedy = "so it is not parsed as a flag; put flags first";
-        error_line(&format!("Note: {word} follows an argument, {remedy}."));
+    match doubts::check(command, arguments, &flags) {
+        Ok(notes) => notes.iter().for_each(|text| error_line(&format!("Note: {}", escape_control(text)))),
+        Err(error) => {
+            error_line(&error);
+            return 1;
+        }
     }
     if let Some(text) = hints::for_ignored_arguments(command, &flags) {
         note(&text);

@@ -6,6 +6,7 @@ use crate::command::Command;
 use crate::commands::{named, version};
 use crate::flags::DASH_HINT;
 use crate::output::escape_control;
+use crate::suggestion::{Suggestion, shell_word};
 use crate::{help, hints, overview};
 
 /// Exit code if the command is missing or unknown.
@@ -52,11 +53,16 @@ pub(crate) fn classify(arguments: &[Text], terminals: Terminals) -> Request<'_> 
         Ok(command) if wants_help => requested_help(help::for_words(command, rest), terminals),
         Ok(command) if own.is_empty() => Request::Run(command, rest),
         Ok(command) if terminals.stderr => {
-            let flags: Vec<_> = own.iter().map(escape_control).collect();
-            Request::Explain(
-                format!("Flags follow the command: serf {} {}", command.name, flags.join(" ")),
-                1,
-            )
+            let words = [own, rest].concat();
+            let line = match command.parse_in_any_order(&words) {
+                Ok(flags) => Suggestion::of(command, &flags).to_string(),
+                Err(_) => format!(
+                    "serf {} {}",
+                    command.name,
+                    Vec::from_iter(words.iter().map(shell_word)).join(" ")
+                ),
+            };
+            Request::Explain(format!("Flags follow the command: {line}"), 1)
         }
         Ok(command) => {
             let remedy = "If they are meant for it,\nput them after its name";

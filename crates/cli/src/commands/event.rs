@@ -14,6 +14,7 @@ pub(crate) const COMMAND: Command = Command {
              seconds, agents only deliver the latest.",
         ),
         PAYLOAD_FILE,
+        DRY_RUN,
         FORMAT,
     ],
     document: r#"{"event": "deploy", "coalesce": true}"#,
@@ -32,6 +33,11 @@ pub(crate) const COMMAND: Command = Command {
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let (name, payload) = name_and_payload(flags, "event", "An event name must be specified.")?;
     let (agent, coalesce) = (connect(flags).await?, flags.is_on("coalesce"));
+    if flags.is_on("dry-run") {
+        Preview::of_cluster(&agent, &BTreeSet::new()).await?.print(&format!("send '{name}' to"), out);
+        return Ok(());
+    }
+
     agent.event(name.clone(), payload, coalesce).await.map_err(failed("Error sending event"))?;
     let end = format!("' dispatched! Coalescing enabled: {coalesce}");
     let text = [b"Event '", &*out.escape(&name), end.as_bytes()].concat();

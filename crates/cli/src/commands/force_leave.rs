@@ -14,7 +14,11 @@ pub(crate) const COMMAND: Command = Command {
         stop trying to reach it. Otherwise they list it as failed for 24 hours by default.\n\
         A node that is still running will simply come back. To lock it out, use `serf keys -rotate \
         -exclude=NODE`.",
-    flags: &[FORMAT, Flag::switch("prune").help("Also remove the node from the member list right away.")],
+    flags: &[
+        FORMAT,
+        Flag::switch("prune").help("Also remove the node from the member list right away."),
+        DRY_RUN,
+    ],
     document: r#"{"node": "web-7", "prune": false}"#,
     output: "In text format, the command prints nothing on success. It warns on standard error if the node \
         is still alive. An unknown name is not an error, though you get a note on a terminal.",
@@ -33,6 +37,13 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let (agent, prune) = (connect(flags).await?, flags.is_on("prune"));
     // First, because a pruned member is no longer listed. The next request reports errors.
     let members = agent.members().await;
+    if flags.is_on("dry-run") {
+        report_futility(node, &members.map_err(failed("Error retrieving members"))?);
+        let end = if prune { "' as left, and remove it from the member list" } else { "' as left" };
+        let document = json!({"dry_run": true, "node": node.to_string(), "prune": prune});
+        out.report(out.with_name("Would mark '", node, end), &document);
+        return Ok(());
+    }
     // Only a terminal gets the note about an unknown name.
     let is_absent = stderr().is_terminal() && absent_members(&agent).await.contains(&node.to_string());
     agent.force_leave(node.clone(), prune).await.map_err(failed("Error force leaving"))?;

@@ -7,8 +7,8 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Gracefully leaves the Serf cluster and shuts down",
     about: "Tell the agent to leave the cluster and exit. The other members then list it as left rather \
         than failed.\n\
-        This always stops the agent that you are connected to, so do not pass a member's name. On a \
-        terminal, another member's name is rejected, but in a script it is ignored.",
+        This always stops the agent that you are connected to, so the name or address of another member is \
+        rejected. A script may pass other words, which are ignored.",
     flags: &[FORMAT],
     document: r#"{"left": true}"#,
     output: "The command returns once another member has all of this node's shared values and the leave \
@@ -22,8 +22,14 @@ pub(crate) const COMMAND: Command = Command {
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let agent = connect(flags).await?;
-    if let Some(name) = flags.arguments.first().filter(|_| out.is_terminal) {
-        require_own_name(&agent, name).await?;
+    if let Some(name) = other_member_in_arguments(&agent, flags).await? {
+        return Err(wrong_agent(&name));
+    }
+    if let Some(word) = flags.arguments.first()
+        && out.is_terminal
+        && node_name(&agent).await? != *word
+    {
+        return Err(wrong_agent(&word.to_string()));
     }
 
     // A cleanup script may mean an agent on the default port that has already exited.
@@ -40,16 +46,11 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 }
 
 /// `serf leave web-2` looks as if it removed that member, but would stop the agent of this node.
-async fn require_own_name(agent: &Client, name: &Text) -> Result {
-    if node_name(agent).await? == *name {
-        return Ok(());
-    }
-
-    let name = name.to_string();
-    let name = argument(&name, "NODE");
-    Err(format!(
+fn wrong_agent(name: &str) -> Failure {
+    let name = argument(name, "NODE");
+    format!(
         "Error: this would stop the agent of this node, not that of {name}. Run `serf leave` on {name}, or \
          `serf force-leave {name}` if it has failed."
     )
-    .into())
+    .into()
 }

@@ -27,6 +27,7 @@ mod manual;
 mod members;
 mod monitor;
 mod once;
+mod preview;
 mod query;
 mod reachability;
 mod reload;
@@ -34,6 +35,7 @@ mod render;
 mod restart;
 mod revoke;
 mod rtt;
+mod selector;
 mod services;
 mod simulate;
 mod status;
@@ -55,9 +57,12 @@ use tokio::time::{sleep, timeout};
 
 use self::connect::{block_on, connect, connect_to_read, interruptible, node_name, reconnect};
 use self::input::{PAYLOAD_FILE, name_and_payload, parse_tags, read_secret};
+use self::preview::{DRY_RUN, Preview};
+use self::selector::{MemberSelector, NODE, SERVICE, WHERE, names_of, other_member_in_arguments};
 use crate::command::{Command, Failure, Result, Subcommand};
 use crate::flags::{Flag, Flags};
 use crate::output::{Output, error_line, escape_control, note, trimmed};
+use crate::suggestion::Suggestion;
 use crate::table::{Cell, Style, table};
 
 /// All commands, sorted by name.

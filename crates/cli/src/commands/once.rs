@@ -31,7 +31,7 @@ pub(crate) const COMMAND: Command = Command {
              after a day, and sometimes when they restart.",
         ),
         Flag::switch("dry")
-            .help("Print which member is chosen, without running anything. You can leave out PROGRAM."),
+            .help("Print which member is chosen, without running anything. You can leave out PROGRAM. Same as -dry-run."),
     ],
     has_trailing_flags: true,
     handles_data: true,

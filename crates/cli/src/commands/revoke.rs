@@ -29,6 +29,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::switch("force").help(
             "Revoke a group with live members or an unknown ID, or shut out members that have no invitation.",
         ),
+        DRY_RUN,
         ADMIN_KEY,
         FORMAT,
     ],
@@ -54,6 +55,10 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let invitation = find(flags, &admin.status, &target)?;
     let invitation = invitation.as_ref();
     check(flags, &admin.status, invitation, &target)?;
+    if flags.is_on("dry-run") {
+        preview(flags, &admin.status, invitation, &target, out);
+        return Ok(());
+    }
 
     let mut added = Added::default();
     if let Some(invitation @ Invitation { id, names, .. }) = invitation {
@@ -102,6 +107,35 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     });
     out.report("", &document);
     result.map_err(Failure::on_stderr)
+}
+
+fn preview(
+    flags: &Flags,
+    status: &Overview,
+    invitation: Option<&Invitation>,
+    target: &str,
+    out: &mut Output,
+) {
+    let rotates = !flags.is_on("keep-key");
+    let holders = invitation.into_iter().flat_map(|invitation| &invitation.members);
+    let affected = holders.chain(status.unverified.iter().filter(|_| rotates));
+    let members = Vec::from_iter(affected.map(|member| member.name.as_str()));
+
+    let mut lines = Vec::new();
+    lines.extend(
+        invitation
+            .map(|it| escape_control(format!("Would revoke the invitation {} for '{}'", it.id, it.names))),
+    );
+    if !members.is_empty() {
+        lines.push(escape_control(format!("Would shut out {}", members.join(", "))));
+    }
+    lines.push(format!("Would {} the gossip key", if rotates { "replace" } else { "keep" }));
+
+    let id = invitation.map_or(target, |invitation| &invitation.id);
+    out.report(
+        lines.join("\n"),
+        &json!({"dry_run": true, "invitation": id, "members": members, "rotate": rotates}),
+    );
 }
 
 /// Lets every member see that the revocation has begun, and which gossip keys it must replace.

@@ -29,7 +29,16 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let document = json!({"set": set, "deleted": delete});
     // The agent deletes tags first, so a tag in both lists is set.
     let (set, delete) = (set.into_iter().collect(), delete.into_iter().map(Text::from).collect());
-    connect(flags).await?.tags(set, delete).await.map_err(failed("Error setting tags"))?;
+    let agent = connect(flags).await?;
+    if let Some(name) = other_member_in_arguments(&agent, flags).await? {
+        let name = argument(&name, "NODE");
+        return Err(format!(
+            "Error: this would change the tags of this node. Run `serf tags` on {name} instead."
+        )
+        .into());
+    }
+
+    agent.tags(set, delete).await.map_err(failed("Error setting tags"))?;
     out.report("Successfully updated agent tags", &document);
     Ok(())
 }

@@ -31,7 +31,7 @@ fn subcommand_help_shows_only_its_own_flags_and_examples() {
         ("-h kv get", "kv get", ""),
         ("kv -format=json -nosuch get --help", "kv get", ""),
         ("kv -dry-run import -h", "kv import", "copies dry-run replace"),
-        ("services weight -h", "services weight", "node allow-outage"),
+        ("services weight -h", "services weight", "node where dry-run allow-outage"),
         ("services -tag pass list weight -h", "services list", "tag local"),
     ] {
         let help = printed(line, 0);

@@ -5,6 +5,7 @@
 mod addresses;
 mod agents;
 mod client_limits;
+mod command_lines;
 mod configuration;
 mod consul_catalog;
 mod consul_register;

@@ -104,7 +104,7 @@ fn members_say_what_is_wrong_and_stay_alive_in_a_pipe() {
          c {at_c} drained drained=true\n\n\
          3 members: 1 drained, 1 failing, 1 service-failing.\n\
          `serf checks a` shows its checks with their errors.\n\
-         `serf drain off` on c ends its drain.\n(0)"
+         `serf drain -node=c off` ends its drain.\n(0)"
     );
     wait_screen(a, "members", &expected);
     let coloured = screen_of(script(&a.rpc, "members").env_remove("NO_COLOR"));
@@ -124,7 +124,7 @@ fn members_say_what_is_wrong_and_stay_alive_in_a_pipe() {
     run(b, "services pass web");
     run(b, "drain -service=web on");
     shows("1 service-drained. Last change");
-    wait_screen(a, "members -name=b", "`serf drain -service=web off` on b ends its drain.");
+    wait_screen(a, "members -name=b", "`serf drain -node=b -service=web off` ends its drain.");
 }
 
 #[test]
@@ -275,7 +275,7 @@ fn mistakes_get_a_short_hint_on_a_terminal_only() {
         ("-format=json members", "Flags follow the command: serf members -format=json"),
         ("logs", "Did you mean 'monitor'?"),
         ("tags role=db", "Did you mean -set role=db?"),
-        ("drain web-1", "acts on the agent's own node"),
+        ("-node=b drain off", "Flags follow the command: serf drain off -node=b"),
         ("force-leave web1", "Did you mean \"web-1\"?"),
         ("rtt", "Run `serf help rtt`"),
         ("rtt nosuch", "`serf members` lists the names"),
@@ -291,20 +291,20 @@ fn mistakes_get_a_short_hint_on_a_terminal_only() {
 }
 
 #[test]
-fn leave_with_the_name_of_another_member_is_rejected_on_a_terminal_only() {
+fn leave_with_an_unknown_word_is_rejected_on_a_terminal_only() {
     let [mut a, b] = ["a", "b"].map(|name| Agent::started(Program::Ours, name, &[]));
     b.join(&a);
     converge(&[&a, &b]);
 
     let shown = screen(&a.rpc, "leave b");
     assert!(shown.ends_with("or `serf force-leave b` if it has failed.\n(1)"), "{shown}");
-    for mistake in ["B", "127.0.0.2"] {
+    for mistake in ["B", "127.0.0.2", "now"] {
         let shown = screen(&a.rpc, &format!("leave {mistake}"));
         assert!(shown.starts_with("Error: this would stop the agent of this node"), "{shown}");
     }
     assert_eq!(a.status_of("a").as_deref(), Some("alive"));
 
-    assert_eq!(piped(&a.rpc, "leave b"), "Graceful leave complete\n(0)");
+    assert_eq!(piped(&a.rpc, "leave now"), "Graceful leave complete\n(0)");
     assert_eq!(a.exit_code(), Some(0));
 }
 
@@ -317,4 +317,19 @@ fn agent_names_the_product_on_a_terminal_only() {
     let shown = screen(NO_AGENT, &format!("agent -bind={} -rpc-addr={NO_AGENT}", a.gossip));
     let start = concat!("==> Serfdom ", env!("CARGO_PKG_VERSION"), "\n==> Starting Serf agent...\n");
     assert!(shown.starts_with(start), "{shown}");
+}
+
+#[test]
+fn second_revert_is_refused_on_a_terminal_and_warns_a_script() {
+    let a = Agent::started(Program::Ours, "a", &[]);
+    for line in ["kv put k good", "kv put k bad", "kv revert k"] {
+        assert!(screen(&a.rpc, line).ends_with("(0)"), "{line}");
+    }
+
+    let shown = screen(&a.rpc, "kv revert k");
+    assert!(shown.ends_with("serf kv revert k -to=1\n(1)"), "{shown}");
+    assert_eq!(piped(&a.rpc, "kv get k"), "good(0)");
+
+    assert!(piped(&a.rpc, "kv revert k").contains("this revert undoes that"));
+    assert_eq!(piped(&a.rpc, "kv get k"), "bad(0)");
 }

@@ -51,7 +51,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::duration("ttl").or("1m")
             .help("If this command stops, keep the services in rotation for up to this long. The agent \
                 deregisters them after five times as long."),
-        Flag::switch("dry").help("Print the services that would be registered, and exit."),
+        Flag::switch("dry").help("Print the services that would be registered, and exit. Same as -dry-run."),
         FORMAT,
     ],
     document: r#"{"services": [{"container": "shop-1", "state": "ready", "service": {"name": "shop", "port": 32768,

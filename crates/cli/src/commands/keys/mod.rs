@@ -34,6 +34,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::text("remove", "KEY")
             .help("Remove this key from all keyrings. It must not be the primary key."),
         Flag::switch("list").help("Show all keys, with the number of nodes that have them."),
+        DRY_RUN,
         FORMAT,
     ],
     document: r#"{
@@ -90,6 +91,20 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         return Err("Only one of -install, -use, -remove, or -list allowed".into());
     }
     let agent = if action == "list" { connect_to_read(flags).await? } else { connect(flags).await? };
+    if action != "list" {
+        if let Some(name) = other_member_in_arguments(&agent, flags).await? {
+            let name = escape_control(name);
+            return Err(format!(
+                "Error: -{action} changes the keys of all members, not just {name}; remove that argument"
+            )
+            .into());
+        }
+        if flags.is_on("dry-run") {
+            Preview::of_cluster(&agent, &BTreeSet::new()).await?.print(&format!("{action} the key on"), out);
+            return Ok(());
+        }
+    }
+
     out.line_unless_json(format!("==> {start}"));
     let result = match action {
         "install" => agent.install_key(flags.text(action)).await,

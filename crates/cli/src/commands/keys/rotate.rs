@@ -7,7 +7,7 @@ use serfdom_client::remote::CallError;
 use serfdom_client::remote::keys::{self, Options, Progress, Recipient, Step};
 
 use crate::commands::connect::connect;
-use crate::commands::{Failure, Result, counted, exit_code, info};
+use crate::commands::{Failure, Preview, Result, absent_members, counted, exit_code, info};
 use crate::flags::Flags;
 use crate::output::{Output, error_line, escape_control};
 
@@ -16,6 +16,9 @@ const RUN_AGAIN: &str = "The cluster still works. Run the command again to compl
 pub(super) async fn run(flags: &Flags, out: &mut Output) -> Result {
     let options = options(flags)?;
     let agent = connect(flags).await?;
+    if flags.is_on("dry-run") {
+        return preview(&agent, &options, out).await.map_err(Failure::on_stderr);
+    }
 
     let progress = follow(&agent, &options, out).await.map_err(Failure::on_stderr)?;
 
@@ -26,6 +29,28 @@ pub(super) async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
     progress.warnings.iter().for_each(|warning| info::warn(warning));
     exit_code(progress.errors.is_empty())
+}
+
+/// Makes the checks that need no answer from other members.
+async fn preview(agent: &Client, options: &Options, out: &mut Output) -> Result {
+    let preview = Preview::of_cluster(agent, &options.excluded).await?;
+    let absent = absent_members(agent).await;
+
+    if let Some(name) = preview.skipped.keys().find(|name| !options.excluded.contains(*name)) {
+        let name = escape_control(name);
+        return Err(format!(
+            "Error: the rotation would not start, because '{name}' has failed; start it, or -exclude it"
+        )
+        .into());
+    }
+    for name in
+        options.excluded.iter().filter(|name| !preview.skipped.contains_key(*name) && !absent.contains(name))
+    {
+        info::warn(&format!("-exclude names '{name}', which is not a member"));
+    }
+
+    preview.print("replace the key on", out);
+    Ok(())
 }
 
 /// Starts a rotation, and prints its steps until it has ended.

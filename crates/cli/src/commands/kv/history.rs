@@ -9,10 +9,11 @@ use serfdom_client::remote::values::{self, ValueHistory, Version};
 
 use super::bulk::{check_copies, confirmed_status, print_keys, wait_for_copies, with_progress};
 use super::read::{row, time_and_writer};
-use super::{argument, call_failed, connect_for_change, copies, selected_prefix, valid_key};
+use super::{COMMAND, argument, call_failed, connect_for_change, copies, selected_prefix, valid_key};
 use crate::commands::{Failure, Result, connect_to_read, counted, info};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control};
+use crate::suggestion::Suggestion;
 use crate::table::for_people;
 
 pub(super) async fn history(flags: &Flags, out: &mut Output) -> Result {
@@ -68,6 +69,20 @@ async fn revert_key(flags: &Flags, out: &mut Output) -> Result {
     let change = &versions[number].change;
 
     let is_dry_run = flags.is_on("dry-run");
+    if flags.given("to").is_none() && looks_reverted(&versions, number) {
+        // A flag that was switched on, off and on looks the same, so a script must be able to go on.
+        let doubt = "the key already went back to an earlier value, and this revert undoes that";
+        if out.is_terminal && !is_dry_run {
+            let line = Suggestion::of(&COMMAND, flags).with("to", &number.to_string());
+            return Err(format!(
+                "Error: {doubt}. Nothing was changed.\n\
+                 To go further back, choose a version from `serf kv history`. To undo it anyway, run:\n    {line}"
+            )
+            .into());
+        }
+        info::warn(&format!("{doubt}; to go further back, use -to with a version from `serf kv history`"));
+    }
+
     if !is_dry_run && let Some(warning) = values::write(&agent, change, copies).await.map_err(call_failed)? {
         info::warn(&warning);
     }
@@ -81,6 +96,12 @@ async fn revert_key(flags: &Flags, out: &mut Output) -> Result {
     let deleted = change.value().is_none();
     out.report(text, &json!({"dry_run": is_dry_run, "key": key, "version": number, "deleted": deleted}));
     Ok(())
+}
+
+/// Whether the key already had its current value just before the version at this position.
+fn looks_reverted(versions: &[Version], position: usize) -> bool {
+    let before = versions[position..].iter().find(|version| version.change != versions[position].change);
+    before.is_some_and(|version| version.change == versions[0].change)
 }
 
 /// The position of the version to go back to.

@@ -10,6 +10,7 @@ use serfdom_client::{Client, Error, Text};
 
 use super::filter::problem_words;
 use super::state::State;
+use crate::commands::MemberSelector;
 use crate::output::Output;
 
 /// The members to print.
@@ -31,12 +32,21 @@ impl Listing {
     pub(super) async fn request(
         agent: &Client,
         filter: &MembersFilteredRequest,
+        selector: &MemberSelector,
         out: &Output,
     ) -> Result<Self, Error> {
-        if !shows_problems(out) {
-            return Ok(Self { members: list(agent, filter.clone()).await?, ..Self::default() });
-        }
-        Self::with_problems(agent, filter).await
+        let mut listing = match shows_problems(out) {
+            true => Self::with_problems(agent, filter).await?,
+            false => Self { members: list(agent, filter.clone()).await?, ..Self::default() },
+        };
+
+        let mut members = std::mem::take(&mut listing.members);
+        selector.retain(agent, &mut members).await.map_err(|error| match error {
+            CallError::Client(error) => error,
+            error => Error::Agent(error.to_string().into()),
+        })?;
+        listing.keep_only(members);
+        Ok(listing)
     }
 
     pub(super) async fn with_problems(
@@ -108,7 +118,10 @@ impl Listing {
     fn select(&mut self, words: &[&str]) {
         let mut members = std::mem::take(&mut self.members);
         members.retain(|member| words.iter().any(|word| self.state(member).matches(word)));
+        self.keep_only(members);
+    }
 
+    fn keep_only(&mut self, members: Vec<Member>) {
         let is_listed = |name: &Text| members.binary_search_by(|member| member.name.cmp(name)).is_ok();
         self.conditions.retain(|name, _| is_listed(name));
         self.items.retain(|name, _| is_listed(name));

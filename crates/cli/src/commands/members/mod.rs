@@ -21,8 +21,9 @@ pub(crate) const COMMAND: Command = Command {
     name: "members",
     synopsis: "Lists the members of a Serf cluster",
     about: "List the members of the cluster with their addresses, states and tags.\n\
-        Filters are regular expressions that must match the whole value. If you give several, a member \
-        must match all of them.",
+        -name, -status and -tag are regular expressions that must match the whole value. -node, -where and \
+        -service select exactly the members that they would in `serf query`. If you combine filters, a \
+        member must match all of them.",
     flags: &[
         Flag::switch("detailed").help(
             "Also show protocol versions, which JSON always includes. On a terminal and in JSON, add each \
@@ -35,6 +36,9 @@ pub(crate) const COMMAND: Command = Command {
              also select unreachable, failing or drained, which take a member's services into account.",
         ),
         Flag::list("tag", "KEY=REGEXP").help("Show only members whose tag KEY matches."),
+        NODE,
+        WHERE,
+        SERVICE,
         Flag::switch("watch").help("Print the list again after each change, until interrupted."),
         Flag::text("role", "REGEXP")
             .help("Show only members whose role tag matches. Deprecated: use -tag role=REGEXP."),
@@ -77,11 +81,14 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let status_note = filter::status_note(&filter.status.to_string(), shows_problems(out));
     status_note.iter().for_each(|text| note(text));
 
+    let selector = MemberSelector::of(flags)?;
     let agent = connect_to_read(flags).await?;
+    selector.require_service(&agent).await?;
     if flags.is_on("watch") {
-        return interruptible(watch(&agent, &filter, flags, out), Failure::Exit(0)).await;
+        return interruptible(watch(&agent, &filter, &selector, flags, out), Failure::Exit(0)).await;
     }
-    let listing = request(&agent, &filter, flags, out).await.map_err(failed("Error retrieving members"))?;
+    let listing =
+        request(&agent, &filter, &selector, flags, out).await.map_err(failed("Error retrieving members"))?;
     match out.is_json {
         true => out.report("", &document(&listing)),
         false => out.line(text(&listing, flags.is_on("detailed"), out)),
@@ -101,10 +108,11 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 async fn request(
     agent: &Client,
     filter: &MembersFilteredRequest,
+    selector: &MemberSelector,
     flags: &Flags,
     out: &Output,
 ) -> Result<Listing, Error> {
-    let mut listing = Listing::request(agent, filter, out).await?;
+    let mut listing = Listing::request(agent, filter, selector, out).await?;
     if flags.is_on("detailed") && (out.is_terminal || out.is_json) {
         listing.add_versions(agent).await?;
     }
@@ -242,7 +250,7 @@ mod tests {
         assert!(
             !super::text(&listing, false, &Output { is_terminal: true, ..Output::default() }).contains(&0x1b)
         );
-        assert_eq!(next_commands(&listing), ["`serf drain off` on NODE ends its drain."]);
+        assert_eq!(next_commands(&listing), ["`serf drain -node=NODE off` ends its drain."]);
     }
 
     #[test]

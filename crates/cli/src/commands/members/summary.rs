@@ -76,12 +76,17 @@ pub(super) fn next_commands(listing: &Listing) -> Vec<String> {
     if let Some(state) = first(&[Drained]) {
         let service = state.items.first().and_then(|item| item.service_id.as_deref());
         let has_zero_weight = state.items.first().is_some_and(|item| item.weight_override == Some(0));
-        let command = match service.map(|id| argument(id, "ID")) {
-            Some(id) if has_zero_weight => format!("serf services weight {id} reset"),
-            Some(id) => format!("serf drain -service={id} off"),
-            None => "serf drain off".to_owned(),
+        // An agent that has only the tags cannot reach into another member.
+        let (node, place) = match listing.is_from_tags {
+            true => (String::new(), format!(" on {}", name(&state))),
+            false => (format!(" -node={}", name(&state)), String::new()),
         };
-        lines.push(format!("`{command}` on {} ends its drain.", name(&state)));
+        let command = match service.map(|id| argument(id, "ID")) {
+            Some(id) if has_zero_weight => format!("serf services weight{node} {id} reset"),
+            Some(id) => format!("serf drain{node} -service={id} off"),
+            None => format!("serf drain{node} off"),
+        };
+        lines.push(format!("`{command}`{place} ends its drain."));
     }
 
     let has_healthy = listing.states().any(|state| state.health() == Some(Passing));

@@ -17,6 +17,8 @@ const CLEAR: &str = "\x1b[H\x1b[2J";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause after such a request is this many times its duration, so that it does not keep the agent busy.
 const POLL_FACTOR: u32 = 20;
+/// How often `-service` looks for members that have gained or lost the service.
+const SERVICE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What the row of a live member says is wrong with it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -38,6 +40,7 @@ fn problems(listing: &Listing) -> BTreeSet<Problem> {
 pub(super) async fn watch(
     agent: &Client,
     filter: &MembersFilteredRequest,
+    selector: &MemberSelector,
     flags: &Flags,
     out: &mut Output,
 ) -> Result {
@@ -46,7 +49,7 @@ pub(super) async fn watch(
     let now = || Local::now().format("%H:%M:%S");
     let (mut shown, mut last_change) = (None, format!("Watching since {}.", now()));
     loop {
-        match request(agent, filter, flags, out).await {
+        match request(agent, filter, selector, flags, out).await {
             Ok(listing) if shown.as_ref() == Some(&listing) => {}
             Ok(listing) if out.is_json => out.record("", &document(shown.insert(listing))),
             Ok(listing) => {
@@ -71,7 +74,9 @@ pub(super) async fn watch(
         let known = shown.as_ref().map(problems).unwrap_or_default();
         let change = tokio::select! {
             event = next_event(&mut events) => event,
-            change = next_problem(agent, filter, &known, out), if shows_problems(out) => Some(change),
+            change = next_problem(agent, filter, selector, &known, out), if shows_problems(out) => Some(change),
+            // A member gains or loses a service without an event.
+            () = sleep(SERVICE_INTERVAL), if flags.given(SERVICE.name).is_some() => continue,
         };
         let Some(change) = change else { break };
         last_change = format!("Last change at {}: {change}.", now());
@@ -96,6 +101,7 @@ async fn next_event(events: &mut Records<EventRecord>) -> Option<String> {
 async fn next_problem(
     agent: &Client,
     filter: &MembersFilteredRequest,
+    selector: &MemberSelector,
     known: &BTreeSet<Problem>,
     out: &Output,
 ) -> String {
@@ -103,7 +109,7 @@ async fn next_problem(
     loop {
         sleep(pause).await;
         let start = Instant::now();
-        let Ok(listing) = Listing::request(agent, filter, out).await else { return describe(None) };
+        let Ok(listing) = Listing::request(agent, filter, selector, out).await else { return describe(None) };
         pause = (start.elapsed() * POLL_FACTOR).clamp(POLL_INTERVAL, TIMEOUT);
 
         let current = problems(&listing);

@@ -15,7 +15,8 @@ mod wait;
 
 use std::collections::VecDeque;
 
-use self::targets::Selectors;
+use self::targets::{live_names, member_filter};
+use super::selector::require_complete_members;
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
@@ -31,11 +32,9 @@ pub(crate) const COMMAND: Command = Command {
     #[rustfmt::skip]
     flags: &[
         FORMAT,
-        Flag::text("service", "NAME")
-            .help("Query only nodes that run this service, even if it is out of rotation."),
-        Flag::list("where", "KEY=VALUE")
-            .help("Query only nodes whose tag KEY has exactly this value. Use * for any value."),
-        Flag::list("node", "NODE").help("Query only the node with this name."),
+        SERVICE,
+        WHERE,
+        NODE,
         Flag::list("tag", "KEY=REGEXP")
             .help("Query only nodes whose tag KEY matches. A partial match is enough, so role=web also \
                 selects role=webhook."),
@@ -72,6 +71,7 @@ pub(crate) const COMMAND: Command = Command {
             .or("10m")
             .help("With -reboot, stop if an agent is not back this long after its handler finished."),
         PAYLOAD_FILE,
+        DRY_RUN,
     ],
     document: r#"{"Acks": ["n1", "n2"], "Responses": {"n1": "0.42\n"}}"#,
     output: "The text output shows each response as it arrives, without its trailing newline. JSON is \
@@ -113,25 +113,31 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         flags.given("node").map(|_| flags.list(&["node"]).into_iter().map(Text::from).collect());
     let (request_ack, timeout) = (!flags.is_on("no-ack"), flags.duration("timeout").as_nanos());
     let query = QueryRequest { filter_nodes, filter_tags, request_ack, relay_factor, timeout, name, payload };
-    let selectors = Selectors::of(flags)?;
+    let selector = MemberSelector::of(flags)?;
     let batch_size = rolling::batch_size(flags)?;
     let agent = connect(flags).await?;
 
+    if batch_size.is_none() && flags.is_on("dry-run") {
+        selector.validate(&agent).await?;
+        let names = live_names(&agent, &query, &selector).await?.iter().map(Text::to_string).collect();
+        Preview::at_once(names).print(&format!("run '{}' on", query.name), out);
+        return Ok(());
+    }
     if batch_size.is_none() && !flags.is_on("results") {
-        selectors.validate(&agent).await?;
-        let work = plain::run(&agent, &query, &selectors, flags.is_on("early"), out);
+        selector.validate(&agent).await?;
+        let work = plain::run(&agent, &query, &selector, flags.is_on("early"), out);
         // After an interrupt nothing more is printed, not even totals.
         return interruptible(work, Failure::Exit(1)).await;
     }
 
     // Standard output has only the records of nodes.
-    selectors.validate(&agent).await.map_err(Failure::on_stderr)?;
+    selector.validate(&agent).await.map_err(Failure::on_stderr)?;
     let result = if let Some(size) = batch_size {
         let interrupted = "Interrupted. The current batch keeps running, but no more nodes will be queried.";
-        interruptible(rolling::run(&agent, query, &selectors, size, flags, out), interrupted.into()).await
+        interruptible(rolling::run(&agent, query, &selector, size, flags, out), interrupted.into()).await
     } else {
         let interrupted = "Interrupted. The handlers continue.";
-        interruptible(results::run(&agent, &query, &selectors, out), interrupted.into()).await
+        interruptible(results::run(&agent, &query, &selector, out), interrupted.into()).await
     };
     result.map_err(Failure::on_stderr)
 }

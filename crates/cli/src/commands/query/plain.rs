@@ -9,16 +9,17 @@ use super::*;
 pub(super) async fn run(
     agent: &Client,
     query: &QueryRequest,
-    selectors: &Selectors,
+    selector: &MemberSelector,
     early: bool,
     out: &mut Output,
 ) -> Result {
-    let nodes = if selectors.is_empty() { None } else { Some(selectors.live_names(agent, query).await?) };
+    let nodes =
+        if selector.has_conditions() { Some(live_names(agent, query, selector).await?) } else { None };
     let mut pending_responses = BTreeSet::new();
     match &nodes {
         Some(nodes) => pending_responses.extend(nodes.iter().cloned()),
         None if early => {
-            let members = selectors.members(agent, query, "alive").await?;
+            let members = selector.members(agent, member_filter(query, "alive")).await?;
             pending_responses.extend(members.into_iter().map(|member| member.name));
         }
         None => {}

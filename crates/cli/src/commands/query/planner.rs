@@ -9,7 +9,6 @@ use serfdom_client::remote::services::{InstanceDocument, Selection, instances};
 
 use super::capacity::{Capacity, Group, Outage, Rank};
 use super::recovery::{Listing, request_listing};
-use super::targets::require_complete_members;
 use super::wait::Obstacle;
 use super::*;
 
@@ -21,7 +20,7 @@ const TESTS_TIME_MIN: Duration = Duration::from_secs(5);
 pub(super) struct Planner<'a> {
     pub(super) flags: &'a Flags,
     pub(super) query: &'a QueryRequest,
-    pub(super) selectors: &'a Selectors,
+    pub(super) selector: &'a MemberSelector,
     pub(super) size: usize,
     /// The names of all selected members.
     pub(super) selected: BTreeSet<String>,
@@ -40,6 +39,14 @@ pub(super) struct Plan {
     pub(super) batch: Batch,
 }
 
+/// The current state of the selected members.
+struct Survey {
+    agent: Client,
+    listing: Listing,
+    alive: Vec<Member>,
+    capacity: Capacity,
+}
+
 #[derive(Default)]
 pub(super) struct Batch {
     /// Empty only if all remaining nodes are skipped.
@@ -53,11 +60,49 @@ impl Planner<'_> {
     /// Fails if the agent has no complete member list, or if each remaining node would cause an outage.
     pub(super) async fn plan(&mut self, remaining: &[Text], time_left: Duration) -> Result<Plan, Obstacle> {
         let deadline = Instant::now() + time_left.max(TESTS_TIME_MIN);
+        let Survey { agent, listing, alive, capacity } = self.survey().await?;
 
+        let test = async |name: &str| test_member(&agent, name, deadline).await;
+        let batch = self.choose_tested(remaining, &alive, capacity, test).await.map_err(Obstacle::Outage)?;
+        Ok(Plan { agent, listing, batch })
+    }
+
+    /// All batches, if each member stays as healthy as it is listed now. No member is asked to test its checks.
+    pub(super) async fn preview(&mut self, mut remaining: Vec<Text>) -> Result<Preview, Obstacle> {
+        let Survey { alive, capacity, .. } = self.survey().await?;
+
+        let mut preview = Preview::default();
+        while !remaining.is_empty() {
+            let Batch { nodes, skipped, warnings } = match self.choose(&remaining, &alive, capacity.clone()) {
+                Ok(batch) => batch,
+                Err(outage) => {
+                    let reason = format!("unless another member recovers, the deploy stops because {outage}");
+                    preview.skipped.extend(remaining.iter().map(|node| (node.to_string(), reason.clone())));
+                    break;
+                }
+            };
+
+            warnings.iter().for_each(|warning| info::warn(warning));
+            remaining.retain(|node| !nodes.contains(node) && !skipped.contains_key(node));
+            preview
+                .skipped
+                .extend(skipped.into_iter().map(|(node, reason)| (node.to_string(), reason.to_owned())));
+            if !nodes.is_empty() {
+                preview.batches.push(nodes.iter().map(Text::to_string).collect());
+            }
+        }
+        Ok(preview)
+    }
+
+    async fn survey(&mut self) -> Result<Survey, Obstacle> {
         // All requests use one connection, so a restart of the agent cannot shorten the later lists unnoticed.
         let agent = reconnect(self.flags).await.map_err(no_member_list)?;
         let all_instances = complete_instances(&agent).await?;
-        let alive = self.selectors.members(&agent, self.query, "alive").await.map_err(no_member_list)?;
+        let alive = self
+            .selector
+            .members(&agent, member_filter(self.query, "alive"))
+            .await
+            .map_err(no_member_list)?;
         let listing = request_listing(&agent, &self.selected).await.map_err(Obstacle::AgentNotReached)?;
         let all_members = agent.members().await.map_err(Obstacle::AgentNotReached)?;
 
@@ -69,10 +114,7 @@ impl Planner<'_> {
         if !self.flags.is_on("allow-outage") {
             self.protected.extend(capacity.redundant_groups());
         }
-
-        let test = async |name: &str| test_member(&agent, name, deadline).await;
-        let batch = self.choose_tested(remaining, &alive, capacity, test).await.map_err(Obstacle::Outage)?;
-        Ok(Plan { agent, listing, batch })
+        Ok(Survey { agent, listing, alive, capacity })
     }
 
     /// Chooses a batch whose replacements pass a test. The listing can be as old as the interval of a check.
@@ -225,11 +267,11 @@ mod tests {
 
         let flags = COMMAND.parse(&[]).expect("no flags");
         let query = QueryRequest::default();
-        let selectors = Selectors::of(&flags).expect("no selectors");
+        let selector = MemberSelector::of(&flags).expect("no selector");
         let planner = Planner {
             flags: &flags,
             query: &query,
-            selectors: &selectors,
+            selector: &selector,
             size: 2,
             selected: listing.into_keys().collect(),
             last: last.map(Text::from),

@@ -4,20 +4,19 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use super::execution::{Addressing, Execution};
 use super::report::{Detail, Report};
-use super::targets::require_complete_members;
 use super::*;
 
 pub(super) async fn run(
     agent: &Client,
     query: &QueryRequest,
-    selectors: &Selectors,
+    selector: &MemberSelector,
     out: &mut Output,
 ) -> Result {
     if query.filter_tags.iter().flatten().next().is_some() {
         require_complete_members(agent).await?;
     }
-    let nodes = selectors.live_names(agent, query).await?;
-    let addressing = if selectors.is_empty() { Addressing::Filters } else { Addressing::Names };
+    let nodes = live_names(agent, query, selector).await?;
+    let addressing = if selector.has_conditions() { Addressing::Names } else { Addressing::Filters };
 
     let execution = Execution::start(agent, query, &nodes, addressing).await;
     let start = Instant::now();

@@ -12,7 +12,7 @@ use super::planner::{Batch, Plan, Planner};
 use super::reboot::Reboot;
 use super::recovery::{Listing, OutOfService, Recovery};
 use super::report::{Detail, Outcome, Report, Status, progress};
-use super::targets::{require_complete_members, require_named_nodes};
+use super::targets::NOT_SENT;
 use super::wait::{Obstacle, retry};
 use super::*;
 
@@ -46,7 +46,7 @@ pub(super) fn batch_size(flags: &Flags) -> Result<Option<usize>> {
 pub(super) async fn run(
     agent: &Client,
     mut query: QueryRequest,
-    selectors: &Selectors,
+    selector: &MemberSelector,
     size: usize,
     flags: &Flags,
     out: &mut Output,
@@ -61,13 +61,13 @@ pub(super) async fn run(
     let reboot = Reboot::of(flags, agent).await?;
 
     require_complete_members(agent).await?;
-    let members = selectors.members(agent, &query, "(?:alive|failed)").await?;
-    require_named_nodes(&query, &members)?;
+    let members = selector.members(agent, member_filter(&query, "(?:alive|failed)")).await?;
+    selector.require_named_nodes(&members, NOT_SENT)?;
 
     let planner = Planner {
         flags,
         query: &query,
-        selectors,
+        selector,
         size,
         selected: members.iter().map(|member| member.name.to_string()).collect_tree(),
         // All calls pass through this agent, and a reboot of its machine ends the command.
@@ -76,8 +76,23 @@ pub(super) async fn run(
     };
     let report = Report::new(members.len(), Detail::Brief);
     let remaining = members.into_iter().map(|member| member.name).collect();
+    if flags.is_on("dry-run") {
+        return preview(planner, remaining, out).await;
+    }
+
     let before = Listing::new();
     Rollout { flags, query: &query, planner, recovery, reboot, remaining, before, report, out }.run().await
+}
+
+async fn preview(mut planner: Planner<'_>, nodes: Vec<Text>, out: &mut Output) -> Result {
+    let preview =
+        planner.preview(nodes).await.map_err(|obstacle| escape_control(format!("Error: {obstacle}")))?;
+    if preview.batches.is_empty() && preview.skipped.is_empty() {
+        return Err("Error: there is no member to query; see `serf members`".into());
+    }
+
+    preview.print(&format!("run '{}' on", planner.query.name), out);
+    exit_code(!preview.batches.is_empty())
 }
 
 struct Rollout<'a> {

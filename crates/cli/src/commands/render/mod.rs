@@ -40,7 +40,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::duration("timeout").or("30s").help("Kill the -check and -then commands if they run longer \
             than this."),
         Flag::switch("once").help("Update the file once and exit."),
-        Flag::switch("dry").help("Print the result and exit, without writing a file or running any commands."),
+        Flag::switch("dry").help("Print the result and exit, without writing a file or running any commands. Same as -dry-run."),
     ],
     has_trailing_flags: true,
     output: "With -to, the command prints one line for each update. Errors go to standard error.",

@@ -4,27 +4,32 @@ use std::time::{Duration, Instant};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serfdom_client::Client;
+use serfdom_client::message::{Member, Status};
 use serfdom_client::remote::maintenance::status;
 use serfdom_client::remote::wire::STATUS_TIMEOUT;
 
 use super::member::{OLD_AGENT_REMEDY, Restart};
 use super::report::{NAMES_SHOWN, Outcome, Report, progress};
 use super::restarted::{NewRun, RestartedMembers};
-use super::selection::Selection;
 use crate::command::Result;
 use crate::commands::connect::{connect, node_name};
-use crate::commands::first_of;
 use crate::commands::maintenance::request;
+use crate::commands::{MemberSelector, Preview, first_of, names_of};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control};
 
-pub(super) async fn run(selection: &Selection, size: usize, flags: &Flags, out: &mut Output) -> Result {
+pub(super) async fn run(selector: &MemberSelector, size: usize, flags: &Flags, out: &mut Output) -> Result {
     let agent = connect(flags).await?;
     require_calls(&agent).await?;
     let local = node_name(&agent).await?.to_string();
-    let names = selection.names(&agent, &local).await?;
+    let members = selector.targets(&agent, "no agent was restarted").await?;
+    if flags.is_on("dry-run") {
+        preview(&members, &local, size).print("restart", out);
+        return Ok(());
+    }
 
-    let mut report = Report::new(names.len(), selection.has_names());
+    let names = names_of(&members);
+    let mut report = Report::new(names.len(), !selector.nodes.is_empty());
     let mut restarted = RestartedMembers::default();
     for batch in batches(&names, &local, size) {
         if out.error.is_some() {
@@ -46,6 +51,21 @@ pub(super) async fn run(selection: &Selection, size: usize, flags: &Flags, out: 
         }
     }
     report.finish(out)
+}
+
+fn preview(members: &[Member], local: &str, size: usize) -> Preview {
+    let mut preview = Preview::default();
+    for member in members.iter().filter(|member| member.status() == Status::Failed) {
+        preview.skipped.insert(member.name.to_string(), "the member has failed".to_owned());
+    }
+
+    for mut batch in batches(&names_of(members), local, size) {
+        batch.retain(|name| !preview.skipped.contains_key(name));
+        if !batch.is_empty() {
+            preview.batches.push(batch);
+        }
+    }
+    preview
 }
 
 /// Fails if the local agent cannot pass the calls on. Each member would otherwise be skipped for that reason.

@@ -4,13 +4,11 @@ mod cluster;
 mod member;
 mod report;
 mod restarted;
-mod selection;
 
 use serfdom_client::remote::maintenance::MaintenanceError;
 
 use self::member::Restart;
 use self::report::{Outcome, progress};
-use self::selection::Selection;
 use super::*;
 
 /// Maximum size of a batch. Each of its members takes one connection to the agent.
@@ -35,11 +33,10 @@ pub(crate) const COMMAND: Command = Command {
     flags: &[
         FORMAT,
         Flag::switch("cluster").help("Restart the agents of all live members."),
-        Flag::text("service", "NAME")
-            .help("Restart only members that run this service, even if it is out of rotation."),
-        Flag::list("where", "KEY=VALUE")
-            .help("Restart only members whose tag KEY has exactly this value. Use * for any value."),
-        Flag::list("node", "NODE").help("Restart only the member with this name."),
+        SERVICE,
+        WHERE,
+        NODE,
+        DRY_RUN,
         Flag::integer("at-a-time").or("1").help("With -cluster, restart N members at a time, up to 64."),
         Flag::duration("timeout")
             .or("1m")
@@ -70,7 +67,11 @@ pub(crate) const COMMAND: Command = Command {
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     // `serf restart web-2` looks as if it restarted that member.
     if !flags.arguments.is_empty() {
-        return Err("Error: `serf restart` takes no argument; select another member with -node=NAME".into());
+        let line = Suggestion::of(&COMMAND, flags).arguments_as(NODE.name, &[]);
+        return Err(format!(
+            "Error: `serf restart` takes no argument; select another member with -node=NAME\n    {line}"
+        )
+        .into());
     }
     if flags.duration("timeout").as_nanos() <= 0 {
         return Err(
@@ -78,8 +79,8 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         );
     }
 
-    let selection = Selection::of(flags)?;
-    if selection.is_all() && !flags.is_on("cluster") {
+    let selector = MemberSelector::of(flags)?;
+    if selector.is_empty() && !flags.is_on("cluster") {
         if flags.given("at-a-time").is_some() {
             return Err("Error: -at-a-time needs -cluster".into());
         }
@@ -91,13 +92,17 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         return Err(format!("Error: -at-a-time must be between 1 and {BATCH_MAX}").into());
     };
     let interrupted = "Interrupted. The current batch will still restart, but no other agents will.";
-    let result = interruptible(cluster::run(&selection, size, flags, out), interrupted.into()).await;
+    let result = interruptible(cluster::run(&selector, size, flags, out), interrupted.into()).await;
     // Standard output has only the records of members.
     result.map_err(Failure::on_stderr)
 }
 
 async fn restart_local(flags: &Flags, out: &mut Output) -> Result {
     let agent = connect(flags).await?;
+    if flags.is_on("dry-run") {
+        Preview::at_once(vec![node_name(&agent).await?.to_string()]).print("restart", out);
+        return Ok(());
+    }
     progress("checking the program and the configuration");
 
     let start = Instant::now();

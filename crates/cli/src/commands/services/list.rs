@@ -94,7 +94,7 @@ fn print(
 }
 
 /// The drain of a member and that of a service end by different commands, so the table shows which one it is.
-async fn drained_members(agent: &Client) -> Result<BTreeSet<String>> {
+pub(super) async fn drained_members(agent: &Client) -> Result<BTreeSet<String>> {
     let tags = Some([(DRAINED_TAG, DRAINED)].into_iter().collect());
     let members = async {
         Ok(agent

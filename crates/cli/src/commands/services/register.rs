@@ -125,8 +125,14 @@ fn meta(flags: &Flags) -> Result<BTreeMap<String, String>> {
 
 /// One check for each of `-http`, `-tcp`, `-grpc` and `-ttl`.
 fn checks(flags: &Flags) -> Result<Vec<Value>> {
-    let kinds = ["http", "tcp", "grpc"].into_iter();
-    let mut checks: Vec<_> = kinds.filter_map(|kind| Some(json!({kind: flags.given(kind)?}))).collect();
+    let mut checks = Vec::new();
+    for kind in ["http", "tcp", "grpc"] {
+        for check in flags.list(&[kind]).into_iter().map(|target| json!({kind: target})) {
+            if !checks.contains(&check) {
+                checks.push(check);
+            }
+        }
+    }
 
     for (key, value) in [
         ("every", flags.given("every")),
@@ -143,10 +149,12 @@ fn checks(flags: &Flags) -> Result<Vec<Value>> {
     checks.extend(flags.given("ttl").map(|ttl| json!({"ttl": ttl})));
 
     if let Some(has_tls) = flags.given("grpc-tls") {
-        let Some(check) = checks.iter_mut().find(|check| check.get("grpc").is_some()) else {
+        if flags.given("grpc").is_none() {
             return Err(Failure::Usage("-grpc-tls needs -grpc.".into()));
-        };
-        check["grpc_tls"] = has_tls;
+        }
+        for check in checks.iter_mut().filter(|check| check.get("grpc").is_some()) {
+            check["grpc_tls"] = has_tls.clone();
+        }
     }
 
     if let Some(time) = flags.given("remove-after") {

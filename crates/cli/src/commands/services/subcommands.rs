@@ -103,19 +103,25 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
     Subcommand {
         name: "weight",
         synopsis: "Shift traffic between instances",
-        forms: &["ID WEIGHT", "NAME TAG=WEIGHT..."],
+        forms: &["ID WEIGHT", "NAME TAG=WEIGHT...", "NAME TAG=PERCENT%..."],
         about: "Change how much traffic an instance gets, relative to the others. WEIGHT is a number from \
             0 to 65535, or `reset` to go back to the weight in the service's definition. A weight of 0 \
             drains the instance.\n\
-            The first form changes one instance, on this node unless you pass -node. The second changes \
+            The first form changes one instance, on this node or each selected member. The second changes \
             every instance of the service NAME that has TAG, across the cluster. Each instance gets the \
-            full weight, so a tag's share of the traffic also depends on how many instances have it.",
-        flags: &["node", "allow-outage"],
+            full weight, so a tag's share of the traffic also depends on how many instances have it.\n\
+            The third form works out the weights for you. The available instances with TAG get that \
+            percentage together, and all others share the rest in their current proportions. Weights \
+            don't follow later changes, so run it again after you add or lose an instance.",
+        flags: &["node", "where", "dry-run", "allow-outage"],
         output: "The command prints one line per instance, which in JSON contains `id`, `node` and \
-            `weight`. Warnings go to standard error.",
+            `weight`. Warnings go to standard error.\n\
+            With tags, the resulting shares follow, for the cluster and for each site. In JSON, you only \
+            get them for a percentage or a dry run, as lines with `site` and `shares`.",
         failure: "The service is unknown, a selected instance could not be changed, or the agent could not \
             be reached.",
         examples: &[
+            ("serf services weight web green=10%", "Send a tenth of the traffic to the green instances."),
             (
                 "serf services weight web blue=9 green=1",
                 "Give each blue instance nine times the traffic of a green one.",

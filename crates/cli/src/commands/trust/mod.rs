@@ -33,7 +33,7 @@ pub(crate) const COMMAND: Command = Command {
         OUT,
         Flag::switch("add").help("Keep the rights that the role already has."),
         Flag::switch("delete").help("Delete a role that no invitation uses."),
-        Flag::switch("dry-run").help("Only list the keys."),
+        DRY_RUN,
         Flag::list("service", "PATTERN").help("Allow announcing the services with this name."),
         Flag::list("tag", "PATTERN").help("Allow the tags that match as KEY=VALUE."),
         Flag::list("value", "PATTERN").help("Allow writing and deleting the values with this key."),

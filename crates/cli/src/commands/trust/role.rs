@@ -1,5 +1,6 @@
 //! `serf trust role`: creates, changes and deletes a role, also while another admin does.
 
+use serde_json::json;
 use serfdom::proto::serf::trust::{covers_name, covers_prefix};
 use serfdom::trust::{Right, Role};
 use serfdom_client::remote::trust::{Added, Member as Listed, Overview};
@@ -31,6 +32,10 @@ pub(super) async fn run(flags: &Flags, name: &str, out: &mut Output) -> Result {
     }
 
     let mut admin = Admin::connect(flags).await?;
+    if flags.is_on("dry-run") {
+        return preview(flags, &admin, name, out);
+    }
+
     for _ in 0..ATTEMPTS_MAX {
         if let Some(added) = attempt(flags, &mut admin, name).await? {
             let state = if flags.is_on("delete") { "deleted" } else { "in effect" };
@@ -48,6 +53,21 @@ pub(super) async fn run(flags: &Flags, name: &str, out: &mut Output) -> Result {
         "Another command changed the role '{name}' at the same time. Check `serf trust list`, and try again."
     )
     .into())
+}
+
+fn preview(flags: &Flags, Admin { key, status, .. }: &Admin, name: &str, out: &mut Output) -> Result {
+    let Some(role) = wanted_role(flags, status, name)? else {
+        let text = out.with_name("Would delete the role '", name, "'");
+        out.report(text, &json!({"dry_run": true, "role": name, "rights": null}));
+        return Ok(());
+    };
+    key.define_role(&role, status.next_role_stamp).map_err(failed("Error"))?;
+
+    let rights = Vec::from_iter(role.patterns().map(|(right, pattern)| format!("-{right}={pattern}")));
+    let listed = if rights.is_empty() { "none".to_owned() } else { rights.join(" ") };
+    let text = escape_control(format!("Would set the rights of the role '{name}' to: {listed}"));
+    out.report(text, &json!({"dry_run": true, "role": name, "rights": rights}));
+    Ok(())
 }
 
 /// Returns `None` if another change has won.

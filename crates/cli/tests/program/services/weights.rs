@@ -112,7 +112,7 @@ fn weight_0_and_a_drain_end_independently() {
     let agent = InProcess::start("a", blue_and_green());
     succeed(&agent, "services", "weight blue 0");
     let (_, findings) = run(&agent, "doctor", "-health -format=json");
-    assert!(findings.contains("`serf services weight blue reset`"), "{findings}");
+    assert!(findings.contains("`serf services weight -node=a blue reset`"), "{findings}");
 
     succeed(&agent, "drain", "-service=blue on");
 
@@ -210,7 +210,16 @@ fn invalid_command_changes_no_weight() {
         ("weight blue", "serf services weight ID WEIGHT"),
         ("weight web blue=2 green", "serf services weight ID WEIGHT"),
         ("weight blue 65536", "\"65536\"; set a number from 0 to 65535"),
-        ("weight web blue=9 green=10%", "\"10%\"; set a number"),
+        ("weight web blue=9 green=10%", "cannot be mixed"),
+        ("weight blue 10%", "a percentage needs a tag"),
+        ("weight web green=101%", "from 0% to 100%"),
+        ("weight web green=-1%", "from 0% to 100%"),
+        ("weight web green=NaN%", "from 0% to 100%"),
+        ("weight web green=0.1%", "so small a share"),
+        ("weight web green=60% blue=50%", "add up to 110%"),
+        ("weight web green=10% blue=80%", "the remaining 10%"),
+        ("weight web green=10% green=20%", "has two of these tags"),
+        ("weight blue 2 -node=a -node=c", "no weight was changed"),
         ("weight web 2", "has no service with the ID 'web'"),
         ("weight blue 2 -node=c", "there is no member 'c'"),
         ("weight web blue=9 gren=1", "no selected instance has the tag 'gren'"),
@@ -222,4 +231,73 @@ fn invalid_command_changes_no_weight() {
 
     succeed(&agent, "services", "register -name=weight -port=82");
     until("the service is listed", || run(&agent, "services", "weight").1.contains(":82").then_some(()));
+}
+
+/// Instances of `web` with these tags and weights. Each ID is the tag and a position, such as `blue-0`.
+fn pool(instances: &[(&str, u16)]) -> Value {
+    let service = |(at, (tag, weight)): (usize, &(&str, u16))| json!({"name": "web", "id": format!("{tag}-{at}"), "port": 80 + at, "tags": [tag], "weight": weight});
+    json!({"services": Value::from_iter(instances.iter().enumerate().map(service))})
+}
+
+#[test]
+fn percentage_sets_the_weights_and_prints_the_shares() {
+    let agent = InProcess::start("a", pool(&[("blue", 1), ("blue", 1), ("blue", 2), ("green", 1)]));
+    for (arguments, weights, share) in [
+        ("green=10% -dry-run", [1, 1, 2, 1], "green 10% (1 of 1 available), others 90% (3 of 3 available)"),
+        ("green=10%", [9, 9, 18, 4], "green 10% "),
+        ("green=50%", [1, 1, 2, 4], "green 50% "),
+        ("green=2.5% blue=97.5%", [13, 13, 13, 1], "green 2.5% "),
+        ("green=100%", [0, 0, 0, 1], "green 100% "),
+        ("green=0%", [1, 1, 1, 0], "green 0% "),
+        ("green=256 blue=256", [256; 4], "green 25% "),
+        ("green=10%", [768, 768, 768, 256], "green 10% "),
+    ] {
+        let text = succeed(&agent, "services", &format!("weight web {arguments}"));
+        assert!(text.contains(&format!("Shares: {share}")), "{arguments}: {text}");
+        wait_weights(&agent, &weights);
+    }
+}
+
+#[test]
+fn percentage_counts_only_the_instances_that_take_traffic() {
+    let agent =
+        InProcess::start("a", pool(&[("blue", 1), ("blue", 1), ("green", 1), ("green", 1), ("red", 1)]));
+    for id in ["blue-1", "green-3"] {
+        succeed(&agent, "drain", &format!("-service={id} on"));
+    }
+    succeed(&agent, "services", "weight web green=0 red=0");
+
+    let text = succeed(&agent, "services", "weight web green=10%");
+    assert!(text.contains("green 10% (1 of 2 available), others 90% (1 of 3 available)"), "{text}");
+    wait_weights(&agent, &[9, 9, 1, 1, 0]);
+
+    succeed(&agent, "services", "weight web green=100%");
+    assert_fails(&agent, "weight web green=0%", "add TAG=100%");
+
+    succeed(&agent, "services", "weight web blue=90% green=10%");
+    succeed(&agent, "drain", "-service=green-2 on");
+    wait_field(&agent, "available", &json!([true, false, false, false, false]));
+    assert_fails(&agent, "weight web green=100%", "no instance with the tag 'green' is available");
+    wait_weights(&agent, &[9, 9, 1, 1, 0]);
+}
+
+#[test]
+fn percentage_is_for_the_cluster_or_for_whole_sites() {
+    let [a, b, c] =
+        [("a", "ams", "blue"), ("b", "ams", "green"), ("c", "fra", "blue")].map(|(name, site, tag)| {
+            let mut config = pool(&[(tag, 1)]);
+            config["site"] = json!(site);
+            InProcess::start(name, config)
+        });
+    form_cluster(&[&a, &b, &c]);
+    wait_weights(&a, &[1, 1, 1]);
+    assert_fails(&a, "weight web green=10% -node=b -node=c", "on 'a' is not selected");
+
+    let text = succeed(&a, "services", "weight web green=20%");
+    for line in ["Shares: green 20% ", "Shares in ams: green 33.33% ", "Shares in fra: green 0% "] {
+        assert!(text.contains(line), "{text}");
+    }
+
+    succeed(&a, "services", "weight web green=10% -where site=ams");
+    wait_weights(&a, &[9, 1, 2]);
 }

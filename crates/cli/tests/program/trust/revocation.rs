@@ -130,3 +130,18 @@ fn unused_invitation_is_useless_after_its_revocation() {
     second.wait_log("no installed keys could decrypt");
     assert_eq!(ops.members().len(), 1);
 }
+
+#[test]
+fn dry_runs_leave_the_invitation_the_role_and_the_key_alone() {
+    let ops = new_cluster(json!({}));
+    let _web = web_member(&ops, "web-1", json!({}));
+    let before = (trust_list(&ops), keyring(&ops));
+
+    let text = succeed(&ops, "revoke web-1 -dry-run");
+    assert!(text.ends_with("Would shut out web-1\nWould replace the gossip key\n"), "{text}");
+    assert_fails(&ops, "revoke ops -dry-run", "has this invitation itself");
+
+    let text = succeed(&ops, "trust role web -add -service=api -dry");
+    assert!(text.contains("-service=web") && text.contains("-service=api"), "{text}");
+    assert_eq!((trust_list(&ops), keyring(&ops)), before);
+}

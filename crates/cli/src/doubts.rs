@@ -1,0 +1,271 @@
+//! Refuses a command line that parses, but would silently drop a misplaced or repeated flag.
+
+use serfdom_agent::command_line::nearest;
+use serfdom_client::Text;
+
+use crate::command::Command;
+use crate::flags::{Flag, Flags, Kind, flag_name};
+use crate::output::escape_control;
+use crate::suggestion::{Suggestion, shell_word};
+
+/// HashiCorp's flags that cannot redirect a change to other machines. Scripts may rely on how they are parsed: after an
+/// argument they are arguments, and the last of several values wins.
+const LENIENT: [(&str, &[&str]); 10] = [
+    ("event", &["coalesce"]),
+    ("info", &["format", "rpc-addr", "rpc-auth"]),
+    ("join", &["replay"]),
+    ("keys", &["install", "use", "remove", "list"]),
+    ("members", &["detailed", "format", "name", "role", "status", "tag", "rpc-addr", "rpc-auth"]),
+    ("monitor", &["log-level", "rpc-addr", "rpc-auth"]),
+    ("query", &["format", "no-ack", "relay-factor", "timeout"]),
+    ("reachability", &["verbose", "rpc-addr", "rpc-auth"]),
+    ("rtt", &["rpc-addr", "rpc-auth"]),
+    ("tags", &["set", "delete"]),
+];
+
+/// The text flags that say how to work, not what to work on. A wrapper script sets them, and its caller overrides them.
+const SETTINGS: [&str; 15] = [
+    "admin-key",
+    "bind",
+    "engine",
+    "falls",
+    "flags",
+    "format",
+    "log-level",
+    "markup",
+    "note",
+    "reason",
+    "rises",
+    "rpc-addr",
+    "rpc-auth",
+    "rpc-auth-file",
+    "weight",
+];
+
+/// The numbers that name a version, a process or a health check. All others are settings.
+const NUMERIC_TARGETS: [(&str, &str); 3] = [("kv", "to"), ("reload", "pid"), ("services", "ttl")];
+
+const DEPLOY_FLAGS: [&str; 4] = ["at-a-time", "results", "service", "where"];
+
+/// The flags of a query that people also expect to hold an event back.
+const QUERY_ONLY: [&str; 3] = ["node", "where", "at-a-time"];
+
+/// Returns the notes about flags that are dropped as in HashiCorp's Serf, or the reason to refuse the line.
+pub(crate) fn check(command: &Command, words: &[Text], flags: &Flags) -> Result<Vec<String>, String> {
+    check_values(command, flags)?;
+    check_arguments(command, words, flags)?;
+
+    let mut notes = check_repeats(command, flags)?;
+    if let Some(word) = flags.flag_after_arguments().filter(|_| command.connects) {
+        notes.push(format!("{word} follows an argument, so it is not parsed as a flag; put flags first."));
+    }
+    Ok(notes)
+}
+
+fn is_lenient(command: &Command, name: &str) -> bool {
+    match command.name {
+        // An upgrade must not keep an agent from starting, so the agent only warns.
+        "agent" => name != "check-config",
+        _ if command.ignores_arguments => true,
+        _ => LENIENT.iter().any(|(owner, names)| *owner == command.name && names.contains(&name)),
+    }
+}
+
+fn is_setting(command: &Command, flag: Flag) -> bool {
+    match flag.kind {
+        Kind::Text => SETTINGS.contains(&flag.name) || matches!(command.name, "agent" | "simulate"),
+        _ => !NUMERIC_TARGETS.contains(&(command.name, flag.name)),
+    }
+}
+
+/// With an unset variable, `-reason $WHY -node=web-2` would drain the local node.
+fn check_values(command: &Command, flags: &Flags) -> Result<(), String> {
+    let mut swallowed = flags.taken_as_values.iter();
+    let Some((flag, next)) = swallowed.find(|(_, next)| !is_lenient(command, next.name)) else {
+        return Ok(());
+    };
+
+    let Flag { name, value, .. } = flag;
+    Err(format!(
+        "Error: -{name} has no value, so it would take -{} as one. Nothing was changed. Write -{name}={value}.",
+        next.name
+    ))
+}
+
+fn check_arguments(command: &Command, words: &[Text], flags: &Flags) -> Result<(), String> {
+    let (arguments, _) = flags.split_arguments();
+    let has_payload = command.flag("payload-file").is_some();
+    let is_query_only = |name: &str| command.name == "event" && QUERY_ONLY.contains(&name);
+    // No script for HashiCorp's Serf has these flags.
+    let is_deploy = command.name == "query" && DEPLOY_FLAGS.iter().any(|name| flags.given(name).is_some());
+    let is_misplaced = |name: &String| match flags.has(name) {
+        true => is_deploy || !is_lenient(command, name),
+        false => is_query_only(name) || (has_payload && is_misspelt(command, name)),
+    };
+    let Some(name) = arguments.iter().filter_map(flag_name).find(is_misplaced) else { return Ok(()) };
+
+    let remedy = match command.parse_in_any_order(words) {
+        Ok(meant) => format!("Put the flags first:\n    {}", Suggestion::of(command, &meant)),
+        Err(_) if is_query_only(&name) => {
+            "An event reaches every member. To select some, use `serf query`.".into()
+        }
+        Err(error) => Vec::from_iter(error.message.lines().map(escape_control)).join("\n"),
+    };
+    let mut message = format!(
+        "Error: -{} follows an argument, so it would not count as a flag. Nothing was changed.\n{remedy}",
+        escape_control(&name)
+    );
+    if has_payload && arguments.len() == 2 {
+        message += "\nIf it really is the payload, put -- in front of it.";
+    }
+    Err(message)
+}
+
+/// Whether a payload is a slip such as `-at-a-tme` or `-nodes`. Short names say too little: `-mode` is no `-node`.
+fn is_misspelt(command: &Command, name: &str) -> bool {
+    let strict = || command.flags().map(|flag| flag.name).filter(|own| !is_lenient(command, own));
+    strict().any(|own| name.strip_suffix('s') == Some(own))
+        || nearest(name, strict().filter(|own| own.contains('-'))).is_some()
+}
+
+fn check_repeats(command: &Command, flags: &Flags) -> Result<Vec<String>, String> {
+    let given = flags.all_given();
+    let mut notes = Vec::new();
+
+    for flag in command.flags() {
+        let name = flag.name;
+        let mut values = Vec::new();
+        for (_, value) in given.iter().filter(|(other, _)| other.name == name) {
+            if !values.contains(&value.as_str()) {
+                values.push(value.as_str());
+            }
+        }
+
+        if flag.value == "KEY=REGEXP" {
+            notes.extend(repeated_key(&values).map(shell_word).map(|key| {
+                format!("only the last -{name} for {key} counts. To match either value, write -{name} {key}='A|B'.")
+            }));
+        }
+        if values.len() < 2 || is_setting(command, flag) {
+            continue;
+        }
+        if is_lenient(command, name) {
+            notes.push(format!("-{name} is repeated, and only its last value counts."));
+            continue;
+        }
+
+        let others = Suggestion::of(command, flags).without(name);
+        let lines = Vec::from_iter(values.iter().map(|value| others.clone().with(name, value).to_string()));
+        return Err(format!(
+            "Error: -{name} takes one value, but has {}. Nothing was changed.\nRun the line that you meant:\n    {}",
+            values.len(),
+            lines.join("\n    ")
+        ));
+    }
+    Ok(notes)
+}
+
+fn repeated_key<'a>(pairs: &[&'a str]) -> Option<&'a str> {
+    let keys = Vec::from_iter(pairs.iter().filter_map(|pair| pair.split('=').next()));
+    keys.iter().enumerate().find(|(position, key)| keys[..*position].contains(key)).map(|(_, key)| *key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::COMMANDS;
+
+    /// The flags that choose machines, services or files.
+    const TARGETS: [&str; 9] =
+        ["node", "where", "service", "exclude", "id", "file", "payload-file", "to", "pid"];
+
+    fn every_flag() -> impl Iterator<Item = (&'static Command, Flag)> {
+        COMMANDS.iter().flat_map(|&command| command.flags().map(move |flag| (command, flag)))
+    }
+
+    /// The flag with two different values, each as an error would print it.
+    fn samples(flag: Flag) -> [String; 2] {
+        let values = match flag.kind {
+            Kind::Switch => ["=false", ""],
+            Kind::Duration => ["=1s", "=2s"],
+            Kind::Integer | Kind::Text | Kind::List => ["=1", "=2"],
+        };
+        values.map(|value| format!("-{}{value}", flag.name))
+    }
+
+    fn read(command: &Command, line: &str) -> (Flags, Result<Vec<String>, String>) {
+        let words = Vec::from_iter(line.split_whitespace().map(Text::from));
+        let flags = command.parse(&words).expect(line);
+        let verdict = check(command, &words, &flags);
+        (flags, verdict)
+    }
+
+    /// Parses the corrected lines in an error, each of which must be beyond doubt.
+    fn corrections(command: &Command, error: &str) -> Vec<Flags> {
+        let start = format!("    serf {}", command.name);
+        let parse = |line| {
+            let (flags, verdict) = read(command, line);
+            assert_eq!(verdict, Ok(Vec::new()), "{error}");
+            flags
+        };
+        error.lines().filter_map(|line| line.strip_prefix(&start)).map(parse).collect()
+    }
+
+    #[test]
+    fn every_misplaced_flag_takes_effect_or_is_refused_unless_hashicorp_scripts_need_it() {
+        for (command, flag) in every_flag() {
+            let [_, word] = samples(flag);
+            let case = format!("serf {} x {word}", command.name);
+
+            match read(command, &format!("x {word}")) {
+                (flags, Ok(_)) if flags.given(flag.name).is_some() => {
+                    assert_eq!(flags.arguments, ["x"], "{case}")
+                }
+                (_, Ok(_)) if matches!(command.name, "agent" | "keygen" | "version") => {}
+                (_, Ok(notes)) => {
+                    assert!(is_lenient(command, flag.name) && !TARGETS.contains(&flag.name), "{case}");
+                    assert_eq!(notes.len(), 1, "{case}");
+                }
+                (_, Err(error)) => {
+                    let corrected = corrections(command, &error).pop().expect(&case);
+                    assert!(corrected.given(flag.name).is_some() && corrected.arguments == ["x"], "{error}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn every_repeated_flag_adds_up_overrides_a_setting_or_is_refused() {
+        for (command, flag) in every_flag() {
+            let [first, second] = samples(flag);
+            let case = format!("serf {} {first} {second}", command.name);
+            let alone = |word: &str| read(command, word).0.given(flag.name);
+
+            match read(command, &format!("{first} {second}")) {
+                (flags, Ok(_)) if flag.kind == Kind::List => {
+                    assert_eq!(flags.list(&[flag.name]), ["1", "2"], "{case}")
+                }
+                (flags, Ok(notes)) => {
+                    assert_eq!(flags.given(flag.name), alone(&second), "{case}");
+                    assert_eq!(notes.is_empty(), is_setting(command, flag), "{case}");
+                    assert!(command.name == "agent" || !TARGETS.contains(&flag.name), "{case}");
+                }
+                (_, Err(error)) => {
+                    let offered =
+                        Vec::from_iter(corrections(command, &error).iter().map(|it| it.given(flag.name)));
+                    assert_eq!(offered, [alone(&first), alone(&second)], "{error}");
+                }
+            }
+            assert_eq!(read(command, &format!("{second} {second}")).1, Ok(Vec::new()), "{case}");
+        }
+    }
+
+    #[test]
+    fn both_spellings_of_a_dry_run_work_wherever_one_does() {
+        for (command, flag) in every_flag().filter(|(_, flag)| flag.name.starts_with("dry")) {
+            for word in ["-dry", "--dry-run"] {
+                assert!(read(command, word).0.is_on(flag.name), "serf {} {word}", command.name);
+            }
+        }
+    }
+}

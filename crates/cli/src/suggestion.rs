@@ -1,0 +1,91 @@
+//! The corrected command line in an error, ready to paste into a shell.
+
+use std::fmt;
+
+use serfdom_client::Text;
+
+use crate::command::Command;
+use crate::flags::{Flag, Flags, Kind};
+use crate::output::escape_control;
+
+/// The placeholders of values that must stay out of logs.
+const SECRETS: [&str; 2] = ["TOKEN", "KEY"];
+
+/// A copy of a command line to edit and print.
+#[derive(Clone)]
+pub(crate) struct Suggestion<'a> {
+    command: &'a Command,
+    flags: Vec<(Flag, String)>,
+    arguments: Vec<Text>,
+    /// The arguments after `--`.
+    literals: Vec<Text>,
+}
+
+impl<'a> Suggestion<'a> {
+    pub(crate) fn of(command: &'a Command, flags: &Flags) -> Self {
+        let (arguments, literals) = flags.split_arguments();
+        Self { command, flags: flags.all_given(), arguments: arguments.to_vec(), literals: literals.to_vec() }
+    }
+
+    pub(crate) fn with(mut self, name: &str, value: &str) -> Self {
+        self.flags.extend(self.command.flag(name).map(|flag| (flag, value.to_owned())));
+        self
+    }
+
+    pub(crate) fn without(mut self, name: &str) -> Self {
+        self.flags.retain(|(flag, _)| flag.name != name);
+        self
+    }
+
+    /// Turns the arguments into values of a flag, except for the `kept` words.
+    pub(crate) fn arguments_as(mut self, name: &str, kept: &[&str]) -> Self {
+        for word in [std::mem::take(&mut self.arguments), std::mem::take(&mut self.literals)].concat() {
+            if kept.iter().any(|kept| word == *kept) {
+                self.arguments.push(word);
+            } else {
+                self = self.with(name, &word.to_string());
+            }
+        }
+        self
+    }
+}
+
+impl fmt::Display for Suggestion<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let quoted = |words: &[Text]| Vec::from_iter(words.iter().map(shell_word));
+        let (arguments, literals) = (quoted(&self.arguments), quoted(&self.literals));
+        let flags = Vec::from_iter(self.flags.iter().map(|(flag, value)| flag_word(*flag, value)));
+        let end = Vec::from_iter((!literals.is_empty()).then(|| "--".to_owned()));
+
+        let words = match self.command.has_trailing_flags {
+            true => [arguments, flags, end, literals],
+            false => [flags, end, arguments, literals],
+        };
+        write!(formatter, "serf {}", self.command.name)?;
+        words.iter().flatten().try_for_each(|word| write!(formatter, " {word}"))
+    }
+}
+
+fn flag_word(flag: Flag, value: &str) -> String {
+    if flag.kind == Kind::Switch && value == "true" {
+        return format!("-{}", flag.name);
+    }
+
+    // The KEY of a list is that of a tag.
+    let is_secret = flag.kind == Kind::Text && SECRETS.contains(&flag.value);
+    format!("-{}={}", flag.name, shell_word(if is_secret { flag.value } else { value }))
+}
+
+/// Quotes a word so that a shell passes it on unchanged, and a terminal interprets none of it.
+pub(crate) fn shell_word(word: impl AsRef<[u8]>) -> String {
+    let bytes = word.as_ref();
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_./:=,@%+".contains(byte);
+
+    match str::from_utf8(bytes) {
+        Ok(text) if !text.is_empty() && !text.starts_with('=') && bytes.iter().all(is_plain) => {
+            text.to_owned()
+        }
+        Ok(text) if escape_control(text) == text => format!("'{}'", text.replace('\'', r"'\''")),
+        _ => format!("$'{}'", bytes.escape_ascii()),
+    }
+}
