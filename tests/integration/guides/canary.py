@@ -88,6 +88,29 @@ def set_weights(weights):
     run(f"serf services weight web {weights}")
 
 
+def canary_beside_four_servers() -> None:
+    """One green instance gets its percentage, however many blue ones there are."""
+    run("serf services weight web blue=reset green=0")
+    for number in 2, 3:
+        run(f"serf drain -node=web-{number} -service=web-green")
+    run("serf services register -name=web -id=fourth -address=127.0.0.4 -port=80 -tag=blue")
+    until("four blue instances", lambda: "4 of 7" in run("serf services"))
+
+    def measure(name: str) -> None:
+        await_share(name, PORTS[name], 0)
+        printed = run("serf services weight web green=10%")
+        assert "Shares: green 10% (1 of 3 available), others 90% (4 of 4 available)" in printed, printed
+        await_share(name, PORTS[name], 10)
+
+        count = [get(f"http://127.0.0.1:{PORTS[name]}/") for _ in range(1000)].count("green")
+        assert 90 <= count <= 110, f"{name} sent {count} of 1000 requests to the canary"
+        print(f"ok: {name} sent {count} of 1000 requests to a canary beside four servers")
+
+    measure("HAProxy")
+    set_weights("blue=256 green=0")
+    measure("HAProxy with DNS")
+
+
 def test(serf):
     run("for d in /run /var/log/nginx /var/lib/nginx; do mount -t tmpfs -o mode=755 none $d; done")
     os.symlink(serf, "serf")
@@ -104,16 +127,19 @@ def test(serf):
 
     for weights, percent, exceptions in [
         ("green=0", 0, {}),
-        ("blue=9 green=1", 10, {"HAProxy with DNS": 50, "Caddy": 50}),
-        ("blue=0 green=reset", 100, {}),
+        ("green=10%", 10, {"HAProxy with DNS": 50, "Caddy": 50}),
+        ("green=100%", 100, {}),
         ("blue=reset green=0", 0, {}),
-        ("blue=2304 green=256", 10, {"Caddy": 50}),
+        ("blue=256 green=0", 0, {}),
+        ("green=10%", 10, {"Caddy": 50}),
     ]:
         set_weights(weights)
         shares = {name: exceptions.get(name, percent) for name in ports}
         with ThreadPoolExecutor(len(ports)) as pool:
             list(pool.map(await_share, ports, ports.values(), shares.values()))
         print(f"ok: {weights}: percent of green: {shares}")
+
+    canary_beside_four_servers()
 
 
 if __name__ == "__main__":
