@@ -127,7 +127,8 @@ records! {
         current: Option<MemberState> = "Current", "The state of the requested member, if it is in the member list.";
     }
 
-    /// A change of a member, of one of its services, checks or drains, a change of a site, or a stall of the agent.
+    /// A change of a member, of one of its services, checks or drains, a change of a site, a stall of the agent, or
+    /// an action such as a deploy.
     #[non_exhaustive]
     HistoryEntry {
         time: Text = "Time", "When the agent saw the change: RFC 3339, in its time zone.";
@@ -135,6 +136,7 @@ records! {
         change: Text = "Change", "What has changed, such as `failed`, `check-failing` or `drained`.";
         cause: Option<Text> = "Cause", "For a change of the member's state, one word such as `refused` or `silent`.";
         reporter: Option<Text> = "Reporter", "The node that has declared the member unreachable or failed.";
+        sender: Option<Text> = "Sender", "The member on which the change was requested, if it is known.";
         service: Option<Text> = "Service", "The name of the service that has changed.";
         service_id: Option<Text> = "ServiceID", "The ID of that service on its member.";
         check: Option<Text> = "Check", "The name of the check that has changed.";

@@ -1,12 +1,12 @@
-//! The latest changes of members, services, checks and drains.
+//! The latest changes of members, services, checks and drains, and actions such as deploys.
 
 use axum::Json;
 use axum::http::StatusCode;
 use axum_extra::extract::Query;
 use serde::Deserialize;
 use serfdom::Name;
-use serfdom_agent_core::history::CheckErrors;
 use serfdom_agent_core::history::document::HistoryDocument;
+use serfdom_agent_core::history::{CheckErrors, Reader};
 use serfdom_agent_core::model::selection::Errors;
 use utoipa::IntoParams;
 
@@ -22,20 +22,21 @@ pub(crate) struct HistoryFilter {
     node: Option<String>,
 }
 
-/// List the latest changes of members, services, checks and drains
+/// List the latest changes, failures and deploys
 ///
 /// Returns the same document as `serf history -format=json`, except that the errors of checks lack the output of
-/// commands. A listener that has neither a token nor a loopback address returns no errors.
+/// commands. A listener that has neither a token nor a loopback address returns no errors or payloads.
+/// One of the `tokens` sees no payloads, and only the keys that it may read.
 #[utoipa::path(get, path = "/v1/history", params(HistoryFilter),
     responses((status = 200, description = "The changes, the oldest first.", body = HistoryDocument)))]
 pub(crate) async fn history(cx: Context, Query(filter): Query<HistoryFilter>) -> ApiResult {
     let node = filter.node.filter(|node| !node.is_empty()).map(Name::from);
 
-    let errors = match errors_for(&cx) {
-        Errors::Included => CheckErrors::Announced,
-        Errors::Omitted => CheckErrors::Omitted,
+    let (errors, reader) = match errors_for(&cx) {
+        Errors::Included => (CheckErrors::Announced, cx.access().history_reader()),
+        Errors::Omitted => (CheckErrors::Omitted, Reader::Anonymous),
     };
-    let response = || match cx.core().history(node, errors) {
+    let response = || match cx.core().history(node, errors, &reader) {
         Ok(history) => Ok(Json(HistoryDocument::of(&history))),
         Err(error) => Err((StatusCode::NOT_FOUND, error.to_string())),
     };

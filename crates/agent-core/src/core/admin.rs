@@ -11,6 +11,8 @@ use serfdom::trust::TrustError;
 use serfdom::{Error, Failure, Name, Status};
 use serfdom_client::remote::trust::{Added, Publication};
 use serfdom_client::remote::wire::name;
+use serfdom_discovery::history::action::Action;
+use serfdom_discovery::history::entry::Change;
 use serfdom_support::confirmation::unlisted_absent;
 use serfdom_support::text::{logged_name, lossy};
 use tokio::time::{Instant, sleep};
@@ -48,6 +50,7 @@ impl Core {
         self.serf.wait_for_readiness(Readiness::HasState).await;
 
         let key = record.key().clone();
+        let before = self.serf.trust().status();
         let write = Write::record_with(record, publication.base, publication.is_forced);
         let keys = match self.serf.trust().write(write).await {
             Err(Error::Failed(Failure::Trust(TrustError::Outdated))) if publication.base.is_some() => {
@@ -56,6 +59,10 @@ impl Core {
             }
             result => result.map_err(|error| ValueError::of(&self.serf, error))?,
         };
+
+        if let Some((before, after)) = before.zip(self.serf.trust().status()) {
+            self.history.record_trust(&key.to_string(), &before, &after);
+        }
 
         log::info!(target: "agent", "added a record of the admin key: record={key} signed_values={}", keys.len());
         let unconfirmed = self.await_peer(!keys.is_empty()).await.err();
@@ -89,7 +96,14 @@ impl Core {
 
     pub(crate) async fn import_records(&self, encoded: &[String]) -> Result<(), ValueError> {
         let records = encoded.iter().map(|record| decode_record(record)).collect::<Result<_, _>>()?;
-        self.serf.trust().merge_records(records).await.map_err(|error| ValueError::of(&self.serf, error))
+        let before = self.serf.trust().records_digest();
+        self.serf.trust().merge_records(records).await.map_err(|error| ValueError::of(&self.serf, error))?;
+
+        if self.serf.trust().records_digest() != before {
+            let text = "imported roles and invitations from a backup".to_owned();
+            self.history.record_action(Change::RoleChanged, Action::new("import", text));
+        }
+        Ok(())
     }
 
     /// Waits until these members have the same records as this node. Returns those that have not confirmed it. An embedded

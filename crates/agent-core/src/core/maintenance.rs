@@ -14,6 +14,8 @@ use serfdom_client::remote::wire::{
     name,
 };
 use serfdom_discovery::health::{DRAINED_TAG, is_drained};
+use serfdom_discovery::history::action::Action;
+use serfdom_discovery::history::entry::Change;
 use serfdom_discovery::local::error::RegistryError;
 use serfdom_discovery::local::replies::Changed;
 use serfdom_discovery::maintenance::{disabled, service_error, validate_reason, with_sender};
@@ -64,10 +66,11 @@ impl Core {
         local: &LocalNode,
         member: Option<&str>,
         change: &MemberWeight,
+        token: Option<&str>,
     ) -> Result<AppliedWeight> {
         match self.other_member(member) {
             Some(member) => self.pass_on(&member, name::MAINTENANCE_WEIGHT, change, DRAIN_TIMEOUT).await,
-            None => self.apply_weight(local, change).await,
+            None => self.apply_weight(local, change, self.name(), token).await,
         }
     }
 
@@ -140,7 +143,7 @@ impl Core {
     ) -> Result<AppliedWeight> {
         self.require_remote_maintenance()?;
 
-        let applied = self.apply_weight(self.local(), change).await?;
+        let applied = self.apply_weight(self.local(), change, sender, None).await?;
         let [sender, id] = [sender.as_bytes(), change.service.as_bytes()].map(logged_name);
         log::info!(target: "agent", "a member has changed a weight: from={sender} service={id} weight={}", applied.weight);
         Ok(applied)
@@ -167,14 +170,27 @@ impl Core {
         })
     }
 
-    async fn apply_weight(&self, local: &LocalNode, change: &MemberWeight) -> Result<AppliedWeight> {
+    async fn apply_weight(
+        &self,
+        local: &LocalNode,
+        change: &MemberWeight,
+        sender: &Name,
+        token: Option<&str>,
+    ) -> Result<AppliedWeight> {
         let id = &change.service;
         let failure = |error| service_error(self.name(), &error);
 
+        let before = local.service(id).map(|service| service.listed_weight());
         let mut applied = AppliedWeight::default();
         applied.warning = local.set_weight(id, change.weight).await.map_err(failure)?;
         let service = local.service(id).ok_or_else(|| failure(RegistryError::Unknown(id.clone())))?;
         applied.weight = service.listed_weight();
+
+        if let Some(before) = before.filter(|before| *before != applied.weight) {
+            let (sender, token) = (Some(sender.to_string()), token.map(str::to_owned));
+            let action = Action { sender, token, ..Action::of_weight(before, &service) };
+            self.history.record_action(Change::WeightChanged, action);
+        }
         Ok(applied)
     }
 

@@ -43,6 +43,8 @@ use serfdom_client::message::{DoctorResponse, HistoryResponse};
 use serfdom_config::Config;
 use serfdom_config::handlers::EventHandlers;
 use serfdom_config::seeds::JoinList;
+use serfdom_discovery::history::action::Action;
+use serfdom_discovery::history::entry::Change;
 use serfdom_support::logging::{Log, Watch};
 use serfdom_support::text::{logged_name, logged_payload, lossy};
 use serfdom_templates::Template;
@@ -68,7 +70,7 @@ use self::tokens::Tokens;
 use self::values::ValueStore;
 use crate::doctor;
 use crate::doctor::Doctor;
-use crate::history::{CheckErrors, History, ServiceAction, UnknownMember};
+use crate::history::{CheckErrors, DepartureRules, History, Reader, ServiceAction, UnknownMember};
 use crate::telemetry::Telemetry;
 
 /// The state of a running agent.
@@ -140,6 +142,11 @@ impl Core {
     pub fn new(config: &Config, parts: Parts) -> Self {
         let Parts { serf, telemetry, history, log, local, participant, retry_join, restart_failure } = parts;
         let catalog = Arc::new(LiveCatalog::new(&serf, &telemetry, config));
+        history.set_departure_rules(DepartureRules {
+            lifetime: config.node.serf.tombstone_timeout,
+            enforces_roles: serf.trust().is_enforcing(),
+        });
+
         Self {
             values: ValueStore::new(&serf, config),
             availability: LocalAvailability::new(&serf, &local),
@@ -279,8 +286,9 @@ impl Core {
         &self,
         member: Option<Name>,
         errors: CheckErrors,
+        reader: &Reader,
     ) -> Result<HistoryResponse, UnknownMember> {
-        self.history.report(&self.serf, member, errors)
+        self.history.report(&self.serf, member, errors, reader)
     }
 
     /// Joins the members at these addresses. Returns the number of nodes that have answered.
@@ -297,7 +305,12 @@ impl Core {
             }
             Removal::Prune => {
                 log::info!(target: "agent", "Force leaving node (prune): {shown}");
-                self.serf.force_leave_and_prune(member).await
+                let had_services = self.history.has_departed(&member);
+                let pruned = self.serf.force_leave_and_prune(member.clone()).await;
+                if had_services && pruned.is_ok() {
+                    self.history.record_prune(&member);
+                }
+                pruned
             }
         };
         result.inspect_err(|error| log::warn!(target: "agent", "failed to remove node: {error}"))
@@ -350,17 +363,32 @@ impl Core {
         name: Name,
         payload: Vec<u8>,
         coalesce: bool,
+        token: Option<&str>,
     ) -> Result<(), serfdom::Error> {
         let shown = logged_name(name.as_bytes());
         let data = logged_payload(&payload);
         log::debug!(target: "agent", "Requesting user event send: {shown}. Coalesced: {coalesce}. Payload: {data}");
 
+        let action = Action { token: token.map(str::to_owned), ..Action::of_message(&name, &payload) };
         let sent = self.serf.user_event(name, payload, coalesce).await;
-        sent.inspect_err(|error| log::warn!(target: "agent", "failed to send user event: {error}"))
+        sent.inspect_err(|error| log::warn!(target: "agent", "failed to send user event: {error}"))?;
+
+        self.history.record_action(Change::Event, action);
+        Ok(())
     }
 
-    pub(crate) async fn query(&self, query: ClientQuery) -> Result<QueryResponses, serfdom::Error> {
-        query.send(&self.serf).await
+    pub(crate) async fn query(
+        &self,
+        query: ClientQuery,
+        token: Option<&str>,
+    ) -> Result<QueryResponses, serfdom::Error> {
+        let action = query.action(token);
+        let responses = query.send(&self.serf).await?;
+
+        if let Some(action) = action {
+            self.history.record_action(Change::Query, action);
+        }
+        Ok(responses)
     }
 
     /// The results of this node's handlers for the queries of members.
@@ -370,7 +398,16 @@ impl Core {
 
     /// Changes or lists the keys of all members.
     pub(crate) async fn manage_keys(&self, command: KeyCommand) -> Result<KeyOutcome, KeyError> {
-        command.execute(&self.serf).await
+        let is_switch = matches!(command, KeyCommand::Use(_));
+        let outcome = command.execute(&self.serf).await?;
+
+        if is_switch && outcome.report.num_resp > outcome.report.num_err {
+            self.history.record_action(
+                Change::KeyRotated,
+                Action::new("", "changed the primary encryption key".to_owned()),
+            );
+        }
+        Ok(outcome)
     }
 
     pub fn rotations(&self) -> &Rotations {

@@ -17,7 +17,7 @@ pub struct HistoryDocument {
     current: Option<StateDocument>,
 }
 
-/// One change of a member or of a site.
+/// One change of a member or of a site, or an action such as a deploy.
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
 #[schema(as = HistoryEntry)]
 struct EntryDocument {
@@ -29,7 +29,8 @@ struct EntryDocument {
     /// `joined`, `restarted`, `unreachable`, `reachable`, `flapping`, `failed`, `left`, `forced-out`, `removed`,
     /// `excluded`, `check-failing`, `check-passing`, `drained`, `undrained` or `stalled`. For a service: `service-registered`,
     /// `service-deregistered`, `service-failing`, `service-passing`, `service-drained` or `service-undrained`. For a
-    /// site: `site-lost` or `site-returned`.
+    /// site: `site-lost` or `site-returned`. For an action: `query`, `event`, `weight-changed`, `reloaded`,
+    /// `reload-rejected`, `values-changed`, `role-changed`, `invited`, `revoked` or `key-rotated`.
     change: String,
     /// For a change of the member's state: `joined`, `answered`, `flapping`, `silent`, `refused`, `reported`, `left`,
     /// `forced`, `expired` or `site`.
@@ -38,6 +39,9 @@ struct EntryDocument {
     /// The node that has declared the member unreachable or failed, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     reporter: Option<String>,
+    /// The member on which the action was requested, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sender: Option<String>,
     /// Name of the service that has changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     service: Option<String>,
@@ -104,6 +108,7 @@ impl EntryDocument {
             change: entry.change.to_string(),
             cause: entry.cause.as_ref().map(Text::to_string),
             reporter: entry.reporter.as_ref().map(Text::to_string),
+            sender: entry.sender.as_ref().map(Text::to_string),
             service: entry.service.as_ref().map(Text::to_string),
             service_id: entry.service_id.as_ref().map(Text::to_string),
             check: entry.check.as_ref().map(Text::to_string),

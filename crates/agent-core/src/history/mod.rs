@@ -1,16 +1,23 @@
-//! The latest changes of members, sites, services, checks and drains, and the stalls of this node, for `serf history`.
+//! The latest changes of members, sites, services, checks and drains, the stalls of this node, and actions such as
+//! deploys, for `serf history`.
 //!
 //! The node's observers add the entries of members. One task adds those of services; it wakes only when the state of a
 //! member changes. Each topic has a queue of its own: the joins of a large cluster do not replace a failure.
 //! The entries pass to the next run through a file in the data directory, or through the handover of `serf restart`.
 
+mod actions;
+mod departures;
 pub mod document;
 mod file;
+mod reader;
 mod records;
+mod reports;
 mod stored;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod trust;
+mod values;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -23,6 +30,7 @@ use serfdom::proto::serf::Readiness;
 use serfdom::proto::trees::CollectTree;
 use serfdom::{Condition, Member, Name, Serf, Status, TransitionObserver};
 use serfdom_client::message::HistoryResponse;
+use serfdom_discovery::history::action::micros;
 use serfdom_discovery::history::announcements::{Announced, Comparison, compare, complete};
 use serfdom_discovery::history::entry::{
     Change, Entry, MemberChange, Subject, Topic, shortened, shortened_error, shortened_reason,
@@ -30,6 +38,7 @@ use serfdom_discovery::history::entry::{
 use serfdom_discovery::history::flaps;
 pub(crate) use serfdom_discovery::history::flaps::FLAP_WINDOW;
 use serfdom_discovery::history::queue::Queues;
+use serfdom_discovery::history::reports::merge_observations;
 use serfdom_discovery::history::restored::Restored;
 use serfdom_discovery::history::sites::Sites;
 use serfdom_discovery::service::announcement::{AnnouncedState, Announcement};
@@ -38,7 +47,9 @@ use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::sleep_until;
 
+pub(crate) use self::departures::DepartureRules;
 use self::file::HistoryFile;
+pub use self::reader::Reader;
 use self::records::{entry_record, state_record};
 pub use self::stored::HandedHistory;
 pub(crate) use self::tokens::ServiceAction;
@@ -53,6 +64,8 @@ const REASON_DELAY_MAX: Duration = Duration::from_secs(10);
 /// How long a service of the last run may be missing before it counts as deregistered. A node that has caught up can
 /// still lack the state of a member that has just joined, or some of its parts.
 const SERVICES_WAIT: Duration = Duration::from_secs(10);
+/// An action from this long before the last entry of an earlier run may not have reached that run.
+const HORIZON_MARGIN: Duration = Duration::from_secs(60);
 
 /// The history of an agent. Clones share it. The node waits while it is locked, so readers copy the entries.
 #[derive(Clone)]
@@ -73,6 +86,11 @@ struct State {
     position: i64,
     /// Notifies the writer of new and completed entries.
     changes: watch::Sender<()>,
+    /// When the entries of actions must next be stored and announced.
+    next_update: watch::Sender<Option<Instant>>,
+    /// Earlier actions are no news: they precede this history, or an earlier run has seen them. In [`micros`].
+    horizon: u64,
+    departure_rules: DepartureRules,
     restored: Restored,
     sites: Sites,
     /// The members that a key rotation is about to remove.
@@ -117,10 +135,12 @@ impl History {
         let earlier = handover.and_then(HandedHistory::into_queues).or(stored).unwrap_or_default();
 
         let mut entries: Vec<Entry> = earlier.entries().cloned().collect();
-        entries.sort_by_key(|entry| entry.position);
+        sort(&mut entries);
+        let end = entries.last().and_then(|entry| entry.time.checked_sub(HORIZON_MARGIN));
         entries.push(Entry { time: SystemTime::now(), ..start });
 
         let mut state = State::new(local, earlier.dropped());
+        state.horizon = end.map_or(state.horizon, micros).min(state.horizon);
         state.restored = Restored::of(&entries, &state.local);
         state.sites = Sites::of(&entries);
         for entry in entries {
@@ -148,6 +168,7 @@ impl History {
 
         let mut entries = state.restored.new_entries(change);
         state.sites.follow(change, &mut entries);
+        state.follow_departure(change, &mut entries);
 
         for mut entry in entries {
             if is_local {
@@ -171,8 +192,16 @@ impl History {
         self.state().excluded = names.iter().map(Name::from).collect_tree();
     }
 
-    /// Records the changes of services until the node has shut down.
-    pub async fn follow_services(self, serf: Serf) {
+    /// Starts the tasks that record services and actions. They end when the node has shut down.
+    pub fn follow(&self, serf: &Serf) {
+        tokio::spawn(self.clone().follow_services(serf.clone()));
+        tokio::spawn(self.clone().follow_events(serf.clone(), serf.subscribe()));
+        tokio::spawn(self.clone().follow_values(serf.clone()));
+        tokio::spawn(self.clone().report_actions(serf.clone()));
+    }
+
+    /// Records the changes of services, and the actions that members report.
+    async fn follow_services(self, serf: Serf) {
         let mut states = serf.member_states().watch();
         let mut is_first = true;
         // The members that lack services of the last run, each with the end of its wait. The earliest is first.
@@ -256,7 +285,8 @@ impl History {
     fn record_state(&self, node: &Name, member_state: AnnouncedState) {
         let previous = self.state().announced.get_mut(node).map(Announced::take);
         let mut restored = self.state().restored.take_services(node);
-        let Comparison { entries, announcement, announced } =
+        let reports = reports::read(node, previous.as_ref().map(Announced::state), &member_state);
+        let Comparison { entries, renamed, announcement, announced } =
             compare(node, previous, &mut restored, member_state);
 
         let mut state = self.state();
@@ -264,8 +294,14 @@ impl History {
         state.announced.insert(node.clone(), announced);
         state.complete_earlier_entries(node, &announcement);
         state.record_drain_reason(node, &announcement);
+        for name in renamed {
+            state.retire(&name);
+        }
+        for report in reports {
+            state.add_report(report);
+        }
         for entry in entries {
-            state.push(entry);
+            if entry.action.is_some() { state.add_action(entry) } else { state.push(entry) }
         }
     }
 
@@ -319,10 +355,11 @@ impl History {
         serf: &Serf,
         node: Option<Name>,
         errors: CheckErrors,
+        reader: &Reader,
     ) -> Result<HistoryResponse, UnknownMember> {
         let mut report = HistoryResponse::default();
-        report.entries =
-            self.entries(node.as_ref()).iter().map(|entry| entry_record(entry, errors)).collect();
+        let readable = self.entries(node.as_ref()).into_iter().filter_map(|entry| reader.redact(entry));
+        report.entries = readable.map(|entry| entry_record(&entry, errors)).collect();
         report.dropped = self.dropped();
         let Some(node) = node else { return Ok(report) };
 
@@ -347,12 +384,17 @@ impl History {
     /// The entries of one member or of all, the oldest first. Among all, the entry of a site replaces those of its members.
     fn entries(&self, node: Option<&Name>) -> Vec<Entry> {
         let node = node.map(shortened);
-        let is_wanted = |entry: &&Entry| match &node {
+        let is_wanted = |entry: &Entry| match &node {
+            _ if entry.topic == Topic::Prune => false,
             Some(node) => entry.subject.node == *node,
             None => entry.topic != Topic::SiteMember,
         };
 
-        self.select(&is_wanted)
+        let mut entries = self.select(&|entry| is_wanted(entry) || entry.action.is_some());
+        merge_observations(&mut entries);
+        entries.retain(is_wanted);
+        sort(&mut entries);
+        entries
     }
 
     /// The members that flap, each with its number of outages within [`FLAP_WINDOW`].
@@ -361,17 +403,10 @@ impl History {
         flaps::flapping(&self.select(&|entry| topics.contains(&entry.topic)), SystemTime::now())
     }
 
-    /// The services that members had when they left, each in lower case and with its member. The latest is first.
-    pub(crate) fn departed_services(&self) -> Vec<(String, Name)> {
-        Vec::new() // TODO(timeline)
-    }
-
-    pub(crate) fn record_reload(&self, _changed: &[String], _is_rejected: bool) {} // TODO(timeline)
-
     /// Copies of some entries, the oldest first.
     fn select(&self, is_wanted: &dyn Fn(&&Entry) -> bool) -> Vec<Entry> {
         let mut entries: Vec<Entry> = self.state().queues.entries().filter(is_wanted).cloned().collect();
-        entries.sort_by_key(|entry| entry.position);
+        sort(&mut entries);
         entries
     }
 
@@ -392,6 +427,9 @@ impl State {
             opened: Instant::now(),
             position: 0,
             changes: watch::Sender::new(()),
+            next_update: watch::Sender::new(Some(Instant::now())),
+            horizon: micros(SystemTime::now()),
+            departure_rules: DepartureRules { lifetime: Duration::MAX, enforces_roles: false },
             restored: Restored::default(),
             sites: Sites::default(),
             excluded: BTreeSet::new(),
@@ -412,6 +450,10 @@ impl State {
 
         if entry.subject.node == self.local {
             entry.token = self.token_requests.take(&entry);
+        }
+
+        if let (Change::ServiceDeregistered, Some(service)) = (entry.change, &entry.service) {
+            self.retire(&service.to_string());
         }
 
         self.restored.outdate(&entry);
@@ -467,6 +509,11 @@ impl State {
             self.push(Entry { reason: reason.into(), ..Entry::new(node, Change::Drained, Topic::Drain) });
         }
     }
+}
+
+/// An action that has arrived late shares the position of the entry before it.
+fn sort(entries: &mut [Entry]) {
+    entries.sort_by_key(|entry| (entry.position, entry.time));
 }
 
 fn member_change(transition: &serfdom::Transition) -> MemberChange<'_> {

@@ -8,6 +8,7 @@ use serfdom_client::Text;
 use serfdom_client::message::{HistoryEntry, MemberState};
 use serfdom_discovery::health::{failing_checks, is_drained};
 use serfdom_discovery::history::entry::Entry;
+use serfdom_support::text::printable;
 
 use super::CheckErrors;
 
@@ -30,8 +31,12 @@ pub(super) fn entry_record(entry: &Entry, errors: CheckErrors) -> HistoryEntry {
         CheckErrors::Announced => entry.error.as_deref(),
         CheckErrors::Omitted => None,
     };
-    let reason = error.unwrap_or(&entry.reason);
-    record.reason = match &entry.token {
+    let action = entry.action.as_deref();
+    let phrase = action.map(|action| printable(&action.phrase(entry.change, entry.topic)));
+    let reason = phrase.as_deref().or(error).unwrap_or(&entry.reason);
+
+    record.sender = action.and_then(|action| action.sender.as_deref()).map(Text::from);
+    record.reason = match action.map_or(&entry.token, |action| &action.token).as_deref().map(printable) {
         None => reason.into(),
         Some(token) if reason.is_empty() => format!("by the token '{token}'").into(),
         Some(token) => format!("{reason} (by the token '{token}')").into(),

@@ -6,8 +6,11 @@ use std::time::{Duration, UNIX_EPOCH};
 use chrono::{DateTime, SecondsFormat, Utc};
 use serde::{Deserialize, Serialize};
 use serfdom::Name;
+use serfdom_discovery::history::action::Action;
 use serfdom_discovery::history::entry::{Change, Entry, Subject, Topic, shortened, shortened_reason};
 use serfdom_discovery::history::queue::Queues;
+
+use super::departures;
 
 /// The history that an agent passes to its successor.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -68,6 +71,10 @@ pub(super) struct StoredEntry {
     members: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    action: Option<Box<Action>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    services: Vec<String>,
 }
 
 impl StoredEntry {
@@ -90,6 +97,8 @@ impl StoredEntry {
             duration_ms: entry.duration.map(|duration| duration.as_millis() as u64),
             members: entry.members,
             token: entry.token.clone(),
+            action: entry.action.clone(),
+            services: entry.services.clone(),
         }
     }
 
@@ -109,9 +118,10 @@ impl StoredEntry {
             service_id: self.service_id.map(StoredName::into_name),
             check: self.check.map(StoredName::into_name),
             site: self.site.map(StoredName::into_name),
+            series: None,
         };
 
-        Some(Entry {
+        let entry = Entry {
             position: self.position,
             time: UNIX_EPOCH.checked_add(Duration::from_millis(millis))?,
             subject,
@@ -126,7 +136,13 @@ impl StoredEntry {
             duration: self.duration_ms.map(Duration::from_millis),
             members: self.members,
             token: self.token.as_deref().map(shortened_reason),
+            action: None,
+            services: departures::limited(self.services),
             is_written: false,
+        };
+        Some(match self.action {
+            Some(action) => entry.with_action(*action),
+            None => entry,
         })
     }
 }

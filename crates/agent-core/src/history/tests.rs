@@ -566,3 +566,41 @@ fn member_with_a_delayed_return_flaps_until_it_leaves() {
     change(history, "b left", Cause::Left);
     assert_eq!(history.flapping_members(), []);
 }
+
+#[test]
+fn departure_outlasts_a_restart_and_many_joins_until_it_is_resolved() {
+    let before = &History::new("a".into());
+    announce(before, "b", &[web(json!({"name": "Web"}))]);
+    change(before, "b left", Cause::Left);
+    change(before, "c left service=db port=1", Cause::Left);
+    for n in 0..2 * ENTRIES_MAX {
+        join(before, None, &format!("n{n} alive"));
+    }
+    let departed = [("db".to_owned(), Name::from("c")), ("web".to_owned(), Name::from("b"))];
+
+    let resolutions: [fn(&History); 5] = [
+        |history| join(history, None, "b alive"),
+        |history| record(history, TransitionKind::Reap, None, "b left", Cause::Expired),
+        |history| history.record_prune(&"b".into()),
+        |history| update(history, "d alive service=web port=1", "d alive"),
+        |history| {
+            announce(history, "d", &[web(json!({}))]);
+            announce(history, "d", &[]);
+        },
+    ];
+    for resolve in resolutions {
+        let after = &restarted(before);
+        assert_eq!(after.departed_services(), departed);
+        resolve(after);
+        assert_eq!(restarted(after).departed_services(), departed[..1]);
+    }
+}
+
+#[test]
+fn member_that_is_forced_out_leaves_no_departure() {
+    let history = &History::new("a".into());
+    announce(history, "b", &[web(json!({}))]);
+    change(history, "b left", Cause::Forced);
+
+    assert!(history.departed_services().is_empty());
+}

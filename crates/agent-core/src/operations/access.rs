@@ -12,7 +12,7 @@ use serfdom_support::text::logged_name;
 use tokio::sync::watch;
 
 use crate::core::Core;
-use crate::history::{CheckErrors, ServiceAction};
+use crate::history::{CheckErrors, Reader, ServiceAction};
 
 /// Checks the requests of an admitted client, and records the writes of a token.
 pub struct Access {
@@ -49,6 +49,10 @@ impl Access {
     /// The output of commands may be secret, so a token receives only what members announce.
     pub fn check_errors(&self) -> CheckErrors {
         if self.is_limited() { CheckErrors::Announced } else { CheckErrors::Included }
+    }
+
+    pub fn history_reader(&self) -> Reader {
+        self.token().map_or(Reader::Admin, Reader::Token)
     }
 
     /// Waits until a reload has removed or changed the client's token. The server then closes the connection.

@@ -30,7 +30,7 @@ impl Execute for FireEvent {
     }
 
     async fn execute(caller: Caller, event: Self::Request) -> Outcome<Self::Response> {
-        Ok(caller.core.user_event(event.name, event.payload, event.coalesce).await?)
+        Ok(caller.core.user_event(event.name, event.payload, event.coalesce, caller.token()).await?)
     }
 }
 
@@ -40,7 +40,7 @@ impl Execute for SendQuery {
     }
 
     async fn execute(caller: Caller, query: Self::Request) -> Outcome<Self::Response> {
-        Ok(caller.core.query(ClientQuery::new(query)?).await?)
+        Ok(caller.core.query(ClientQuery::new(query)?, caller.token()).await?)
     }
 }
 

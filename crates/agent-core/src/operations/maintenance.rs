@@ -66,6 +66,9 @@ impl Execute for SetWeight {
     }
 
     async fn execute(caller: Caller, call: Self::Request) -> Outcome<Self::Response> {
-        Ok(caller.core.set_member_weight(&caller.local(), call.member.as_deref(), &call.body).await)
+        Ok(caller
+            .core
+            .set_member_weight(&caller.local(), call.member.as_deref(), &call.body, caller.token())
+            .await)
     }
 }

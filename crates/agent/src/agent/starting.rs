@@ -231,7 +231,7 @@ impl Starting {
         let node = ShutdownOnDrop { serf: serf.clone(), runtime: Handle::current() };
         let requests = serf.incoming_requests();
         let local = local.attach(&serf).await;
-        tokio::spawn(history.clone().follow_services(serf.clone()));
+        history.follow(&serf);
         if serf.has_locked_data_dir() {
             tokio::spawn(history.clone().persist());
         }

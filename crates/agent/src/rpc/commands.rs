@@ -10,7 +10,6 @@ use serfdom_agent_core::core::info::Scripts;
 use serfdom_agent_core::core::keys::{EncodedKey, KeyCommand, KeyOutcome};
 use serfdom_agent_core::core::member_filter::Filter;
 use serfdom_agent_core::core::{Core, Removal};
-use serfdom_agent_core::history::CheckErrors;
 use serfdom_agent_core::operations::access::Access;
 use serfdom_agent_core::operations::agent::{ChangeTags, Diagnose, ForceLeave, Join, ManageKeys};
 use serfdom_agent_core::operations::error::Failure;
@@ -86,9 +85,9 @@ pub(super) async fn doctor(access: &Access, seq: u64, request: DoctorRequest) ->
 }
 
 /// Responds with the history of one member, or else of all members.
-pub(super) fn history(core: &Core, seq: u64, member: Option<Name>, errors: CheckErrors) -> Vec<u8> {
+pub(super) fn history(core: &Core, seq: u64, member: Option<Name>, access: &Access) -> Vec<u8> {
     let mut body = HistoryEnvelope::default();
-    match core.history(member, errors) {
+    match core.history(member, access.check_errors(), &access.history_reader()) {
         Ok(history) => {
             body.history = Some(history);
             reply_with(seq, "", &body)

@@ -199,9 +199,7 @@ impl Session {
             MembersRequest::Catalog { with_conditions } => {
                 commands::catalog(core, seq, with_conditions).await
             }
-            MembersRequest::History(member) => {
-                commands::history(core, seq, member, client.access.check_errors())
-            }
+            MembersRequest::History(member) => commands::history(core, seq, member, &client.access),
             MembersRequest::Call { name, body } => return self.call(seq, &name, body).await,
         };
         client.respond(&response).await

@@ -1,4 +1,4 @@
-//! `serf history`: lists the latest changes of members, services, checks and drains.
+//! `serf history`: lists the latest changes of members, services, checks and drains, and actions such as deploys.
 
 use chrono::DateTime;
 use serfdom_agent::command_line::CollectTree;
@@ -14,7 +14,9 @@ pub(crate) const COMMAND: Command = Command {
     usage: "[options] [NODE]",
     about: "Show what this agent has seen, oldest first. That includes members joining, becoming \
         unreachable, failing or leaving, changes to their services, health checks and drains, lost sites, \
-        and times when the agent itself stalled. Pass NODE to see one member's history and current state.\n\
+        and times when the agent itself stalled. In between you see what people and programs did, and from \
+        which member: queries, events, weights, reloads, roles and changed keys. A rolling deploy or an \
+        import is one entry. Pass NODE to see one member's history and current state.\n\
         Times are in the agent's time zone, as in its log. The agent keeps 1,000 entries per topic, such \
         as failures or checks, and up to 50 of those for any one member, service or check. If it has a \
         data directory, the history survives restarts.",
@@ -40,6 +42,9 @@ pub(crate) const COMMAND: Command = Command {
         `service-passing`, `service-drained` or `service-undrained`, and the entry includes `service` and \
         `service_id`. For a site, it is `site-lost` or `site-returned`, and the entry includes `site` and \
         `members`. Entries for checks include `check`, and stalls include `seconds`.\n\
+        For an action, `change` is `query`, `event`, `weight-changed`, `reloaded`, `reload-rejected`, \
+        `values-changed`, `role-changed`, `invited`, `revoked` or `key-rotated`, and `sender` names the \
+        member that it came from, if that is known.\n\
         `reason` is meant for people, so its wording may change. For a failing check, it holds the error.\n\
         `dropped` counts the old entries that were discarded to make room, across all members. `current` \
         is present if NODE is in the member list.",
@@ -126,7 +131,7 @@ fn text(history: &HistoryResponse, is_of_one_member: bool, out: &Output) -> Vec<
 
 fn row(entry: &HistoryEntry) -> Vec<Cell> {
     let style = match entry.change.as_bytes() {
-        b"failed" | b"check-failing" | b"service-failing" | b"site-lost" => Style::Red,
+        b"failed" | b"check-failing" | b"service-failing" | b"site-lost" | b"reload-rejected" => Style::Red,
         b"unreachable" | b"flapping" | b"drained" | b"stalled" | b"service-drained" => Style::Yellow,
         b"joined" | b"restarted" | b"reachable" | b"check-passing" | b"undrained" => Style::Green,
         b"service-registered" | b"service-passing" | b"service-undrained" | b"site-returned" => Style::Green,
@@ -134,9 +139,13 @@ fn row(entry: &HistoryEntry) -> Vec<Cell> {
     };
     let details = entry.service_id.iter().chain(&entry.check).chain([&entry.reason]);
     let details: Vec<_> = details.filter(|text| !text.is_empty()).map(Text::to_string).collect();
+    let mut details = details.join(": ");
+    if let Some(sender) = entry.sender.as_ref().filter(|sender| **sender != entry.node) {
+        details += &format!(" (from {sender})");
+    }
 
     let change = Cell(entry.change.as_bytes().to_vec(), style);
-    vec![log_time(&entry.time).into(), (&entry.node).into(), change, details.join(": ").into()]
+    vec![log_time(&entry.time).into(), (&entry.node).into(), change, details.into()]
 }
 
 fn state_text(state: &MemberState) -> String {

@@ -6,12 +6,14 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::agents::{Agent, Program, hashicorp_serf_is_installed};
+use crate::drains::reload;
 use crate::fake_agent::output_and_code;
 use crate::harness::host::{Host, converge};
 use crate::harness::http::{get, send};
 use crate::harness::in_process::InProcess;
 use crate::harness::wait::until;
 use crate::http::served;
+use crate::rolling_queries::deploying_process;
 
 fn history(agent: &Host, node: &str) -> Value {
     let out = agent.cli("history", &[node, "-format=json"]);
@@ -259,4 +261,133 @@ fn hashicorp_agent_is_reported_to_keep_no_history() {
         assert!(text.starts_with("Error: this agent keeps no history") && text.ends_with("(1)"), "{text}");
     }
     assert!(!theirs.log().contains("[ERR]"));
+}
+
+#[track_caller]
+fn succeed(agent: &Host, line: &str) -> String {
+    let words: Vec<_> = line.split(' ').collect();
+    let out = agent.cli(words[0], &words[1..]);
+    assert!(out.status.success(), "{line}: {out:?}");
+    String::from_utf8_lossy(&out.stdout).into_owned()
+}
+
+/// The sender, the change and the reason of each action. The duration of a series is cut off.
+fn actions(agent: &Host) -> Vec<String> {
+    let document: Value = serde_json::from_str(&succeed(agent, "history -format=json")).expect("JSON");
+    let line = |entry: &Value| {
+        let [sender, change, reason] = ["sender", "change", "reason"].map(|key| entry[key].as_str());
+        let sender = sender.or(matches!(change?, "event" | "weight-changed").then_some("?"))?;
+        Some(format!("{sender} {}: {}", change?, reason?.split(" over ").next()?))
+    };
+    document["entries"].as_array().expect("a list").iter().filter_map(line).collect()
+}
+
+fn wait_action(agent: &Host, line: &str) {
+    until(&format!("{} lists: {line}", agent.name), || {
+        actions(agent).iter().any(|it| it == line).then_some(())
+    });
+}
+
+#[test]
+fn bystander_lists_each_action_once_with_its_sender_also_after_its_restart() {
+    let [a, b] = ["a", "b"]
+        .map(|name| deploying_process(name, "true", json!({"services": [{"name": "web", "port": 80}]})));
+    let mut c = Agent::started(Program::Ours, "c", &["-data-dir=data"]);
+    b.join(&a);
+    c.join(&a);
+    converge(&[&a, &b, &c]);
+
+    let values: Vec<_> = (0..2000).map(|n| json!({"key": format!("app/{n}"), "value": "x"})).collect();
+    a.write("values.json", &json!({"values": values}).to_string());
+    let import = format!("kv import {}", a.path("values.json").display());
+    let steps = [
+        (&a, "event flush all", r#"a event: sent the event 'flush' with "all""#),
+        (&a, "services weight -node=b web 7", "a weight-changed: changed the weight from 1 to 7"),
+        (&a, &import, "a values-changed: set 'app/*' (2000 changes)"),
+        (&b, "kv delete app/7", "b values-changed: deleted 'app/7'"),
+        (&b, "query -at-a-time=1 -node=a -node=b deploy v2", "b query: sent the query 'deploy' to a and b"),
+    ];
+    for (agent, command, line) in steps {
+        succeed(agent, command);
+        wait_action(&c, line);
+    }
+    wait_action(&a, r#"b query: sent the query 'deploy' with "v2" to a and b"#);
+    reload(&b, &json!({"services": [{"name": "web", "prot": 80}]}));
+    wait_action(&c, "b reload-rejected: rejected the new configuration");
+    let mut expected = actions(&c);
+    assert_eq!(expected.len(), steps.len() + 1, "{expected:#?}");
+
+    c.signal("-INT");
+    c.exit_code();
+    succeed(&a, "event missed");
+    c.start(&[]);
+    c.join(&a);
+    expected.push("a event: sent the event 'missed'".to_owned());
+    wait_action(&c, &expected[steps.len() + 1]);
+
+    let newcomer = Agent::started(Program::Ours, "d", &[]);
+    newcomer.join(&a);
+    until("the values have arrived", || newcomer.cli("kv", &["get", "app/1"]).status.success().then_some(()));
+    succeed(&c, "kv put last x");
+    let last = "c values-changed: set 'last'";
+    wait_action(&c, last);
+    wait_action(&newcomer, last);
+    expected.push(last.to_owned());
+    assert_eq!(actions(&c), expected);
+    assert_eq!(actions(&newcomer), [last]);
+}
+
+#[test]
+fn readers_see_only_their_keys_and_only_an_admin_sees_payloads() {
+    // The hash of "abc".
+    let hash = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+    let token = json!({"name": "ci", "sha256": hash, "read_value": ["app/*"]});
+    let (a, http) = InProcess::with_http("a", json!({"rpc_auth": "admin", "tokens": [token]}));
+    let (b, public) = InProcess::with_http("b", json!({"http_addr": "0.0.0.0:0"}));
+    b.join(&a);
+    for line in ["kv put app/mode hunter2", "kv put db/password hunter2", "event deploy release-7"] {
+        succeed(&b, line);
+    }
+
+    let words = ["sent the event 'deploy'", "app/mode", "db/password", "release-7", "hunter2"];
+    let seen = |text: String| Vec::from_iter(words.into_iter().filter(|word| text.contains(word)));
+    for (agent, line) in [(&a, "history -rpc-auth=admin"), (&b, "history")] {
+        until("the admin sees all", || (seen(succeed(agent, line)) == words[..4]).then_some(()));
+    }
+    assert_eq!(seen(succeed(&a, "history -rpc-auth=abc")), words[..2]);
+    assert_eq!(seen(send(&http, "GET /v1/history", &["Authorization: Bearer abc"], "").body), words[..2]);
+    assert_eq!(seen(get(&public, "/v1/history").body), words[..3]);
+}
+
+#[test]
+fn service_of_a_member_that_has_left_is_missed_across_a_restart_until_a_prune() {
+    let mut a = Agent::started(Program::Ours, "a", &["-data-dir=data"]);
+    let [b, mut db] = ["b", "db"].map(|name| Agent::started(Program::Ours, name, &[]));
+    b.join(&a);
+    db.join(&a);
+    succeed(&db, "services register -name=postgres -port=5432");
+    for agent in [&a, &b] {
+        agent.wait_status("db", "alive");
+        wait_change(agent, "db", "service-registered");
+    }
+    let wait_missed = |agent: &Host, is_missed: bool| {
+        let has_problem = || run(agent, "status", &["-format=json"]).contains("service-gone");
+        until(&format!("{} misses the service: {is_missed}", agent.name), || {
+            (has_problem() == is_missed).then_some(())
+        });
+    };
+
+    db.signal("-INT");
+    db.exit_code();
+    wait_missed(&a, true);
+    wait_missed(&b, true);
+    a.signal("-INT");
+    a.exit_code();
+    a.start(&[]);
+    a.join(&b);
+    wait_missed(&a, true);
+
+    succeed(&b, "force-leave -prune db");
+    wait_missed(&a, false);
+    wait_missed(&b, false);
 }

@@ -7,6 +7,7 @@ use compact_str::CompactString;
 use serfdom_proto::swim::Name;
 use serfdom_proto::trees::CollectTree;
 
+use super::action::Action;
 use super::entry::{Change, Entry, OF_ALL_SERVICES, Topic, shortened, shortened_error, shortened_reason};
 use super::restored::RestoredServices;
 use crate::service::announcement::{AnnouncedState, Announcement};
@@ -29,6 +30,8 @@ struct CheckKey {
 /// The result of [`compare`].
 pub struct Comparison {
     pub entries: Vec<Entry>,
+    /// The former names of the services that have kept their IDs.
+    pub renamed: Vec<CompactString>,
     /// It lacks the services.
     pub announcement: Announcement,
     /// The argument for the next comparison.
@@ -36,6 +39,10 @@ pub struct Comparison {
 }
 
 impl Announced {
+    pub fn state(&self) -> &AnnouncedState {
+        &self.state
+    }
+
     /// The checks of the node, and the reason of its drain.
     pub fn of_node(&self) -> Announcement {
         self.state.decode_node()
@@ -66,7 +73,7 @@ pub fn compare(
     let mut removed: BTreeMap<_, _> =
         before.services.iter().map(|service| (&service.id, service)).collect_tree();
 
-    let mut entries = Vec::new();
+    let (mut entries, mut renamed) = (Vec::new(), Vec::new());
     for service in &after.services {
         let old = removed.remove(&service.id).map(AsRef::as_ref);
         let recorded = restored.remove(&Name::from(service.id.as_str())).unwrap_or_default();
@@ -77,6 +84,11 @@ pub fn compare(
             if recorded.name != entry.service || recorded.endpoint.as_ref() != Some(&entry.reason) {
                 entries.push(entry);
             }
+        }
+
+        if let Some(old) = old {
+            renamed.extend((old.name != service.name).then(|| old.name.clone()));
+            entries.extend(weight_entry(node, old, service));
         }
 
         let key = |check: &Name| CheckKey { service_id: service.id.clone(), name: check.to_string().into() };
@@ -92,7 +104,7 @@ pub fn compare(
     let announcement = state.decode_node();
     entries.extend(node_check_entries(node, &announcement, &mut failing));
 
-    Comparison { entries, announcement, announced: Announced { state, failing } }
+    Comparison { entries, renamed, announcement, announced: Announced { state, failing } }
 }
 
 /// Whether clients find the service under another name or at another endpoint.
@@ -108,6 +120,20 @@ fn registration(node: &Name, service: &Service, topic: Topic) -> Entry {
         None => address,
     };
     Entry { reason: reason.into(), ..Entry::of_service(node, service, Change::ServiceRegistered, topic) }
+}
+
+fn weight_entry(node: &Name, old: &Service, new: &Service) -> Option<Entry> {
+    // A member whose state is full announces the weight 0 only as a drain. That is no change.
+    let has_same_effect = (old.weight, old.is_drained) == (new.weight, new.is_drained);
+    if has_same_effect || old.listed_weight() == new.listed_weight() {
+        return None;
+    }
+    Some(Entry::of_action(
+        node,
+        Change::WeightChanged,
+        Topic::Observed,
+        Action::of_weight(old.listed_weight(), new),
+    ))
 }
 
 /// Removes the checks of a service from `failing`, and returns them.

@@ -7,16 +7,13 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::{Cause, Member, Status, TransitionKind};
 use serfdom_proto::swim::Name;
-use serfdom_proto::text::{go_duration, lossy};
+use serfdom_proto::text::go_duration;
 use serfdom_proto::trees::CollectTree;
-use xxhash_rust::xxh3::xxh3_64;
 
+use super::action::Action;
+pub use super::texts::{shortened, shortened_error, shortened_reason};
 use crate::health::{failing_checks, is_drained};
 use crate::service::Service;
-use crate::service::announcement::DRAIN_REASON_MAX;
-
-/// Maximum length of a stored name or error, in bytes. Each host name fits. Peers can send names of 16 KiB.
-const TEXT_MAX: usize = 256;
 
 pub const RETURN_AFTER_FAILURE: &str = "returned after a failure";
 pub const RETURN_AFTER_LEAVE: &str = "returned after a leave";
@@ -49,6 +46,10 @@ pub struct Entry {
     pub members: Option<u64>,
     /// The name of the token whose request has changed a service of this node.
     pub token: Option<String>,
+    /// What a client has done, if the entry is about that.
+    pub action: Option<Box<Action>>,
+    /// For a leave, the names of the services that went with the member, until it returns or they are retired.
+    pub services: Vec<String>,
     /// Whether the writer of the file has received the entry as it is now.
     pub is_written: bool,
 }
@@ -60,6 +61,8 @@ pub struct Subject {
     pub service_id: Option<Name>,
     pub check: Option<Name>,
     pub site: Option<Name>,
+    /// The [name](Action::name) of an action.
+    pub series: Option<Name>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -88,6 +91,16 @@ pub enum Change {
     ServiceUndrained,
     SiteLost,
     SiteReturned,
+    Query,
+    Event,
+    WeightChanged,
+    Reloaded,
+    ReloadRejected,
+    ValuesChanged,
+    RoleChanged,
+    Invited,
+    Revoked,
+    KeyRotated,
 }
 
 /// The entries that share a limit. An entry replaces only those of its own topic.
@@ -112,6 +125,17 @@ pub enum Topic {
     Site,
     /// The changes of reachability that a member shares with its whole site.
     SiteMember,
+    Query,
+    Event,
+    Weight,
+    /// Queries, events and weights as this node has seen them. They are listed unless their sender reports them too.
+    Observed,
+    Reload,
+    Values,
+    /// Roles, invitations and the encryption key.
+    Security,
+    /// The prunes of members that had left with services. They are never listed.
+    Prune,
 }
 
 /// A change of a member, as the node reports it.
@@ -223,7 +247,7 @@ impl MemberChange<'_> {
 impl Subject {
     /// The member itself.
     pub fn of(node: &Name) -> Self {
-        Self { node: shortened(node), service_id: None, check: None, site: None }
+        Self { node: shortened(node), service_id: None, check: None, site: None, series: None }
     }
 }
 
@@ -245,8 +269,24 @@ impl Entry {
             duration: None,
             members: None,
             token: None,
+            action: None,
+            services: Vec::new(),
             is_written: false,
         }
+    }
+
+    pub fn of_action(node: &Name, change: Change, topic: Topic, action: Action) -> Self {
+        Self::new(node, change, topic).with_action(action)
+    }
+
+    pub fn with_action(mut self, mut action: Action) -> Self {
+        action.limit();
+        self.subject.series = action.name.as_deref().map(Name::from);
+        if self.change == Change::WeightChanged {
+            self.subject.service_id = self.subject.series.clone();
+            self.service = action.service.as_deref().map(Name::from);
+        }
+        Self { action: Some(Box::new(action)), ..self }
     }
 
     /// The start of this agent.
@@ -344,33 +384,16 @@ impl Change {
             Self::ServiceUndrained => "service-undrained",
             Self::SiteLost => "site-lost",
             Self::SiteReturned => "site-returned",
+            Self::Query => "query",
+            Self::Event => "event",
+            Self::WeightChanged => "weight-changed",
+            Self::Reloaded => "reloaded",
+            Self::ReloadRejected => "reload-rejected",
+            Self::ValuesChanged => "values-changed",
+            Self::RoleChanged => "role-changed",
+            Self::Invited => "invited",
+            Self::Revoked => "revoked",
+            Self::KeyRotated => "key-rotated",
         }
     }
-}
-
-/// Limits a name to `TEXT_MAX` bytes. A longer one ends with its hash, so different names stay different.
-pub fn shortened(name: &Name) -> Name {
-    let bytes = name.as_bytes();
-    if bytes.len() <= TEXT_MAX {
-        return name.clone();
-    }
-
-    let end = format!("...{:016x}", xxh3_64(bytes));
-    let start = lossy(&bytes[..TEXT_MAX]);
-    let start = &start[..start.floor_char_boundary(TEXT_MAX - end.len())];
-    Name::from(format!("{start}{end}"))
-}
-
-/// Limits the reason of a drain, or a stored text, to [`DRAIN_REASON_MAX`] bytes.
-pub fn shortened_reason(reason: &str) -> String {
-    if reason.len() <= DRAIN_REASON_MAX {
-        return reason.to_owned();
-    }
-    format!("{}...", &reason[..reason.floor_char_boundary(DRAIN_REASON_MAX - "...".len())])
-}
-
-/// Cuts the error of a check after `TEXT_MAX` bytes.
-pub fn shortened_error(error: &str) -> String {
-    let kept = &error[..error.floor_char_boundary(TEXT_MAX)];
-    if kept.len() < error.len() { format!("{kept}...") } else { kept.to_owned() }
 }

@@ -8,6 +8,8 @@ use super::entry::{Entry, Subject, Topic};
 pub const ENTRIES_MAX: usize = 1000;
 /// Maximum number of those for one member, service or check. So one that flaps cannot replace the entries of the others.
 pub const SUBJECT_ENTRIES_MAX: usize = 50;
+/// In a full topic of actions, a subject with more entries than this makes room first.
+const SPARED_ENTRIES: usize = 5;
 
 /// The queues of all topics.
 #[derive(Default)]
@@ -28,7 +30,12 @@ impl Queues {
 
     /// Adds a stored entry. One that was stored again with more details replaces its earlier version.
     pub fn restore(&mut self, entry: Entry) {
-        match self.latest_mut(entry.topic, &entry.subject) {
+        let earlier = if entry.action.is_some() {
+            self.series_mut(&entry)
+        } else {
+            self.latest_mut(entry.topic, &entry.subject)
+        };
+        match earlier {
             Some(latest) if (latest.position, latest.change) == (entry.position, entry.change) => {
                 *latest = entry
             }
@@ -39,6 +46,22 @@ impl Queues {
     /// The entries, topic by topic.
     pub fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.by_topic.values().flat_map(|queue| &queue.entries)
+    }
+
+    /// The entries of one topic, in the order of their addition.
+    pub fn of_topic(&self, topic: Topic) -> impl DoubleEndedIterator<Item = &Entry> {
+        self.by_topic.get(&topic).into_iter().flat_map(|queue| &queue.entries)
+    }
+
+    /// Like [`Self::of_topic`]. The caller must not change their subjects.
+    pub fn of_topic_mut(&mut self, topic: Topic) -> impl DoubleEndedIterator<Item = &mut Entry> {
+        self.by_topic.get_mut(&topic).into_iter().flat_map(|queue| &mut queue.entries)
+    }
+
+    /// The earlier version of an entry with an action.
+    pub fn series_mut(&mut self, entry: &Entry) -> Option<&mut Entry> {
+        let id = |entry: &Entry| entry.action.as_ref().map(|action| action.first);
+        self.of_topic_mut(entry.topic).rfind(|other| id(other) == id(entry) && other.subject == entry.subject)
     }
 
     pub fn latest_mut(&mut self, topic: Topic, subject: &Subject) -> Option<&mut Entry> {
@@ -75,7 +98,7 @@ struct Queue {
 }
 
 impl Queue {
-    /// Adds an entry. At a limit, it replaces the oldest entry of its subject, or else the oldest of all.
+    /// Adds an entry. At a limit, it replaces the oldest entry of its subject, or else an old one of any.
     fn push(&mut self, entry: Entry) {
         let count = self.counts.entry(entry.subject.clone()).or_default();
         *count += 1;
@@ -83,13 +106,24 @@ impl Queue {
         if *count > SUBJECT_ENTRIES_MAX {
             replaced = self.entries.iter().position(|other| other.subject == entry.subject);
         } else if self.entries.len() == ENTRIES_MAX {
-            replaced = Some(0);
+            replaced = Some(self.least_needed(entry.action.is_some()).unwrap_or(0));
         }
 
         if let Some(position) = replaced {
             self.drop_entry(position);
         }
         self.entries.push_back(entry);
+    }
+
+    /// Periodic jobs must not replace a rare deploy, and a wave of joins must not hide that a service is gone.
+    fn least_needed(&self, has_actions: bool) -> Option<usize> {
+        if !has_actions {
+            return self.entries.iter().take(ENTRIES_MAX / 2).position(|entry| entry.services.is_empty());
+        }
+
+        let frequent = self.counts.iter().filter(|(_, count)| **count > SPARED_ENTRIES);
+        let (busiest, _) = frequent.max_by_key(|(_, count)| **count)?;
+        self.entries.iter().position(|entry| entry.subject == *busiest)
     }
 
     fn drop_entry(&mut self, position: usize) {

@@ -53,7 +53,7 @@ impl Restored {
         let local = shortened(local);
 
         let mut restored = Self::default();
-        for entry in entries {
+        for entry in entries.iter().filter(|entry| entry.action.is_none()) {
             match &entry.subject.service_id {
                 Some(id) => restored.follow_service(id, entry),
                 None => restored.follow_member(entry, entry.subject.node == local),
@@ -179,6 +179,10 @@ impl Restored {
 
     /// Drops what a new entry outdates.
     pub fn outdate(&mut self, entry: &Entry) {
+        if entry.action.is_some() {
+            return;
+        }
+
         if entry.change.is_of_state() {
             self.onsets.remove(&entry.subject.node);
         }

@@ -68,7 +68,7 @@ impl Sites {
             return true;
         }
 
-        let was_lost = entry.change.is_of_state() && self.members.remove(node);
+        let was_lost = entry.action.is_none() && entry.change.is_of_state() && self.members.remove(node);
         was_lost && entry.change == Change::Reachable
     }
 

@@ -21,6 +21,10 @@ pub(super) const CHECKS_KEY: &str = "serfdom:checks";
 const DRAIN_KEY: &str = "serfdom:drain";
 /// The key of the problems that an agent reports about itself. It is always in its further part.
 pub const PROBLEMS_KEY: &str = "serfdom:problems";
+/// The keys of the actions that an agent reports for the history begin with this. All are in the part of this prefix.
+pub const ACTION_PREFIX: &str = "serfdom:action:";
+/// A reader looks at this many of those records. No more fit into the room that an agent gives them.
+const ACTIONS_MAX: usize = 128;
 /// Maximum length of the error of a check in bytes. With it, most services still fit into one datagram.
 pub const ERROR_MAX: usize = 256;
 /// Maximum length of the reason of a drain, in bytes. A text of 200 bytes fits with the host name of its sender.
@@ -82,6 +86,26 @@ impl AnnouncedState {
 
     pub fn is_empty(&self) -> bool {
         self.state.is_empty()
+    }
+
+    /// Whether the member has a right for a name.
+    pub fn allows(&self, right: Right, name: &str) -> bool {
+        self.role.as_ref().is_none_or(|role| role.allows(right, name.as_bytes()))
+    }
+
+    /// The records of actions that an earlier state lacks, the oldest first.
+    pub fn changed_actions(&self, before: Option<&Self>) -> Vec<&[u8]> {
+        let number = part_of(ACTION_PREFIX);
+        let old = before.and_then(|before| before.state.part(number));
+
+        let records = self.state.part(number).into_iter().flat_map(MemberState::iter);
+        let is_new = |&(key, record): &(&str, &[u8])| old.and_then(|old| old.get(key)) != Some(record);
+        records
+            .filter(|(key, _)| key.starts_with(ACTION_PREFIX))
+            .take(ACTIONS_MAX)
+            .filter(is_new)
+            .map(|(_, record)| record)
+            .collect()
     }
 
     /// Whether the further part for the service with this ID has arrived.

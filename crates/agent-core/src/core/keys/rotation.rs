@@ -11,6 +11,8 @@ use serfdom::internal::rotation::envelope::PublicKey;
 use serfdom::internal::rotation::participant::{Action, Order, Participant, Readiness, Rejection};
 use serfdom::{Key, Serf};
 use serfdom_client::remote::keys::{Options, Progress, Recipient, Step};
+use serfdom_discovery::history::action;
+use serfdom_discovery::history::entry::Change;
 use serfdom_support::text::logged_name;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
@@ -82,7 +84,12 @@ impl Rotations {
         });
 
         if is_new {
-            let rotation = Rotation { serf: self.serf.clone(), options, latest: self.latest.clone() };
+            let rotation = Rotation {
+                serf: self.serf.clone(),
+                history: self.history.clone(),
+                options,
+                latest: self.latest.clone(),
+            };
             tokio::spawn(rotation.run());
         }
         result
@@ -124,6 +131,7 @@ impl Rotations {
 /// One run.
 struct Rotation {
     serf: Serf,
+    history: History,
     options: Options,
     latest: Arc<watch::Sender<Latest>>,
 }
@@ -155,6 +163,10 @@ impl Rotation {
         }
 
         log::info!(target: "agent", "key rotation: complete");
+        self.history.record_action(
+            Change::KeyRotated,
+            action::Action::new("", "rotated the encryption key".to_owned()),
+        );
         self.report(|progress| progress.is_rotated = true);
         plan.check_newcomers(JOINED_LATE)
     }

@@ -5,7 +5,8 @@ pub mod results;
 
 use serfdom::proto::serf::INTERNAL_PREFIX;
 use serfdom::{Query, QueryResponses, Serf};
-use serfdom_support::text::{logged_name, logged_payload};
+use serfdom_discovery::history::action::Action;
+use serfdom_support::text::{list, logged_name, logged_payload};
 
 /// The only internal query that clients may send. Nodes acknowledge it, and report no event.
 pub(crate) const PING: &[u8] = b"_serf_ping";
@@ -28,6 +29,19 @@ impl ClientQuery {
             return Err(InternalQuery);
         }
         Ok(Self(query))
+    }
+
+    /// The query for the history. `None` for a ping, which changes nothing.
+    pub(super) fn action(&self, token: Option<&str>) -> Option<Action> {
+        let Query { name, payload, nodes, tags, .. } = &self.0;
+        let filters = tags.iter().map(|(key, pattern)| format!("{key}={pattern}"));
+
+        (name.as_bytes() != PING).then(|| Action {
+            token: token.map(str::to_owned),
+            targets: nodes.iter().map(ToString::to_string).collect(),
+            text: if tags.is_empty() { String::new() } else { list(filters) },
+            ..Action::of_message(name, payload)
+        })
     }
 
     pub(super) async fn send(self, serf: &Serf) -> Result<QueryResponses, serfdom::Error> {

@@ -137,3 +137,16 @@ fn only_the_owner_can_read_the_file() {
     file.rewrite(&[], 0).expect("written");
     assert_eq!(fs::metadata(file.journal.path()).expect("it exists").permissions().mode() & 0o777, 0o600);
 }
+
+#[test]
+fn actions_are_read_whole_and_an_update_replaces_its_entry() {
+    let fixture = include_str!("../../../../../compatibility/formats/history-log-1-actions.jsonl");
+    let update = |text: &str| text.replace(r#""repeats":2"#, r#""repeats":3"#);
+    let directory = Directory::new();
+    let content = format!("{fixture}{}\n", update(fixture.lines().nth(1).expect("an entry")));
+    let path = directory.write(FILE_NAME, content.as_str());
+
+    let (mut file, entries) = open(&directory);
+    file.rewrite(&entries, 0).expect("written");
+    assert_eq!(fs::read_to_string(path).expect("text"), update(fixture));
+}

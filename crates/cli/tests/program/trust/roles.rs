@@ -244,3 +244,19 @@ fn json_handlers_and_the_history_name_the_verified_sender() {
     let history = parse(&succeed(&ops, "kv history status/web/1 -format=json"));
     assert_eq!([0, 1].map(|number| &history["versions"][number]["writer"]), ["ops", "web-1"]);
 }
+
+#[test]
+fn history_of_another_member_lists_the_work_of_an_admin() {
+    let ops = new_cluster(json!({}));
+    let web = web_member(&ops, "web-1", json!({}));
+
+    for (command, reason) in [
+        ("trust role web -add -event=flush", "changed the role 'web': added event=flush"),
+        ("invite web-2 -role=web", "invited 'web-2' with the role 'web'"),
+        ("revoke web-2", "revoked the invitation of 'web-2'"),
+    ] {
+        succeed(&ops, command);
+        wait_printed(&web, "history ops", reason);
+    }
+    wait_printed(&web, "history ops", "rotated the encryption key");
+}

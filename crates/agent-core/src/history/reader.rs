@@ -1,0 +1,42 @@
+//! What a client may see of the actions in the history.
+
+use std::sync::Arc;
+
+use serfdom_config::tokens::{Need, Right, Token};
+use serfdom_discovery::history::entry::{Change, Entry};
+
+/// The rights of a client that reads the history.
+pub enum Reader {
+    /// It has `rpc_auth`, or needs none to change the cluster.
+    Admin,
+    Token(Arc<Token>),
+    /// Any host, on a read-only listener. It may read all values there.
+    Anonymous,
+}
+
+impl Reader {
+    /// Removes what the client may not read. `None` if nothing is left. The names of queries and events stay, because
+    /// the metrics have them too.
+    pub(super) fn redact(&self, mut entry: Entry) -> Option<Entry> {
+        let Some(action) = entry.action.as_mut().filter(|_| !matches!(self, Self::Admin)) else {
+            return Some(entry);
+        };
+
+        action.payload = None;
+        action.keys.retain(|name, is_prefix| self.may_read(name, is_prefix));
+        match entry.change {
+            Change::ValuesChanged if action.keys.is_empty() => return None,
+            Change::RoleChanged => action.text = "changed a role".to_owned(),
+            Change::Invited => action.text = "created an invitation".to_owned(),
+            Change::Revoked => action.text = "revoked an invitation".to_owned(),
+            _ => {}
+        }
+        Some(entry)
+    }
+
+    fn may_read(&self, name: &str, is_prefix: bool) -> bool {
+        let Self::Token(token) = self else { return true };
+        let need = if is_prefix { Need::Prefix } else { Need::Name };
+        token.check(need(Right::ReadValue, name)).is_ok()
+    }
+}
