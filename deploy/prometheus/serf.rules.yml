@@ -190,6 +190,16 @@ groups:
           summary: The file {{ $labels.file }} on {{ $labels.instance }} no longer follows the cluster.
           description: Run `serf doctor` there for the reason.
 
+      # What members report about themselves, unless another rule covers it.
+      - alert: SerfAgentProblem
+        expr: >-
+          max by (job, member, code) (serf_problem{code=~"reload-rejected|next-start-fails|certificate-.*|containers-failing|handler-broken|write-failed|data-dir|keys-locked"})
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The member {{ $labels.member }} reports {{ $labels.code }}.
+          description: Run `serf status` there for the cause and the next step.
+
       - alert: SerfHandlerTooSlow
         expr: increase(serf_dropped_total{queue="handler",reason="slow"}[10m]) > 0
         labels: { severity: warning }

@@ -6,12 +6,13 @@ use serde_json::Value;
 use serfdom::settings_table as table;
 use serfdom_discovery::definition::Source;
 use serfdom_discovery::names::stable_hash;
-use serfdom_support::text::{list, logged_name};
+use serfdom_support::text::logged_name;
 
 use crate::evaluated::Config;
 
 /// The fields that can name an item of a list, in the order of preference.
 const NAME_FIELDS: [&str; 2] = ["name", "to"];
+const NAMED_MAX: usize = 20;
 
 /// A hash of each item of the settings that a reload applies. A setting without named items has one with an empty name.
 pub struct Fingerprint(Vec<(&'static str, BTreeMap<String, u64>)>);
@@ -78,5 +79,9 @@ fn describe(key: &str, old: &BTreeMap<String, u64>, new: &BTreeMap<String, u64>)
         };
         changes.push(format!("{verb} {}", logged_name(name.as_bytes())));
     }
-    if changes.is_empty() { key.to_owned() } else { format!("{key}: {}", list(changes)) }
+    if changes.len() > NAMED_MAX {
+        let rest = changes.split_off(NAMED_MAX).len();
+        changes.push(format!("and {rest} more"));
+    }
+    if changes.is_empty() { key.to_owned() } else { format!("{key}: {}", changes.join(", ")) }
 }

@@ -291,6 +291,16 @@ def checks_and_template_fail(cluster, node):
     cluster.ends("SerfCheckFailing", "SerfServiceCheckFailing", "SerfTemplateFailing")
 
 
+def reload_is_rejected(cluster, node):
+    write(node.config_file, "{")
+    node.process.send_signal(signal.SIGHUP)
+    cluster.fires("SerfAgentProblem", member=node.name, code="reload-rejected")
+
+    node.write_config()
+    node.command("reload")
+    cluster.ends("SerfAgentProblem")
+
+
 def disk_is_full(cluster, node):
     run("! cat /dev/zero > disk/filler")
     node.command(f"kv put long {os.urandom(8000).hex()} || true")
@@ -363,6 +373,7 @@ CASES = {
     firewall_blocks_tcp: [{}] * 2,
     agent_starts_without_its_seed: [{"services": [WEB]}] * 2,
     checks_and_template_fail: [{}],
+    reload_is_rejected: [{}],
     disk_is_full: [{"data_dir": "../disk"}],
     limits_are_reached: [{"event_handlers": ["user=sleep 600"], "user_event_size_limit": 9216}],
 }

@@ -89,6 +89,7 @@ pub struct Core {
     enforces_encryption: bool,
     /// The label of the gossip, for invitations.
     label: String,
+    dns_domain: String,
     templates: NamedTemplates,
     template_failures: Failures,
     tokens: Tokens,
@@ -161,6 +162,7 @@ impl Core {
             matcher: FilterMatcher::default(),
             enforces_encryption: keys::enforces_encryption(config),
             label: lossy(&config.node.serf.gossip.label),
+            dns_domain: config.settings.dns_domain.clone(),
             templates: NamedTemplates::new(&config.templates),
             template_failures: Failures::default(),
             tokens: Tokens::new(&config.tokens),

@@ -28,6 +28,8 @@ pub struct Summary {
     possibly_stale: bool,
     /// The setting `site` of the agent, or `null`.
     site: Option<String>,
+    /// The setting `dns_domain` of the agent.
+    dns_domain: String,
     /// The other sites that the agent cannot reach, sorted.
     lost_sites: Vec<String>,
     /// Changes with the member list. Compare it only for equality.
@@ -76,6 +78,7 @@ impl Core {
             cut_off: gauges.cut_off,
             possibly_stale: gauges.possibly_stale,
             site: self.catalog.locality().site.clone(),
+            dns_domain: self.dns_domain.clone(),
             lost_sites: self.serf.lost_sites(),
             members_revision: format!("{:x}", hash_members(&self.serf)),
             values_revision: self.values.version().number().to_string(),

@@ -59,6 +59,7 @@ impl Fault {
         match self {
             Self::Stalled { .. }
             | Self::ClockJumped { .. }
+            | Self::Flapping { .. }
             | Self::RestartNeeded { .. }
             | Self::RestartFailed { .. }
             | Self::CertificateExpiring { .. }

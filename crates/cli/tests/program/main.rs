@@ -40,6 +40,7 @@ mod output_formats;
 mod process;
 mod query_results;
 mod reference_pages;
+mod reload;
 mod remote_drains;
 mod restart_errors;
 mod restarts;

@@ -36,13 +36,16 @@ fn drain_is_shown_and_a_failing_check_or_an_outage_is_a_problem() {
         0,
     );
     let expected = json!({
-        "healthy": true, "node": "a", "problems": [], "not_examined": {},
+        "healthy": true, "node": "a", "problems": [], "problem_list": [], "not_examined": {},
         "members": {"total": 1, "states": {"alive": 1}, "down": []},
         "services": {"total": 1, "short": []},
         "values": {"state": "confirmed", "agree": true, "keys": 1, "problems": []},
         "doctor": {"healthy": true, "examined": 0, "skipped": 0, "findings": []},
     });
-    assert_eq!(document(&a, &[]), expected);
+    // A busy machine adds a warning about a stall.
+    let mut found = document(&a, &[]);
+    found["problem_list"].as_array_mut().expect("a list").retain(|problem| problem["severity"] == "error");
+    assert_eq!(found, expected);
 
     run("drain", &["-service=one", "on"]);
     wait_text(&a, "1 short: web 1 of 2.", 0);

@@ -10,7 +10,7 @@ interface Summary {
   cut_off: boolean;
   possibly_stale: boolean;
   site: string | null;
-  dns_domain?: string;
+  dns_domain: string;
   lost_sites: string[];
   failing_templates: { file: string; step: string }[];
   members_revision: string;

@@ -6,9 +6,6 @@ from collections import defaultdict
 from testbed.cluster import Cluster
 from testbed.machine import Machine
 
-# The doctor remembers these findings for some minutes after a fault.
-AFTERMATH = {"flapping", "overloaded", "clock-jump"}
-
 
 def compare_views(cluster: Cluster, values: set[str]) -> list[str]:
     machines = cluster.machines
@@ -42,17 +39,30 @@ def compare_views(cluster: Cluster, values: set[str]) -> list[str]:
 
 
 def compare_status(cluster: Cluster, machine: Machine) -> list[str]:
-    """`serf status` must exit with 2 if a check fails, and raise no alarm if nothing is wrong."""
-    is_failing = any(not it.is_healthy and not it.is_drained for it in cluster.machines)
-    is_well = not cluster.gone and all(it.is_healthy and not it.is_drained for it in cluster.machines)
+    """`serf status` must exit with 0 exactly when all is well, and each of its errors must have a cause."""
+    machines, gone = cluster.machines, {it.name for it in cluster.gone}
+    available = [it for it in machines if not it.is_drained]
+    jobs = [it for it in machines if it.has_job]
 
     result = machine.attempt("status -format=json")
-    if result.returncode not in ((2,) if is_failing else (0, 2)):
-        return [f"{machine}: serf status exits with {result.returncode}: {result.stderr}"]
-    if not is_well:
-        return []
-
+    if result.returncode not in (0, 2):
+        return [f"{machine}: serf status exits with {result.returncode}: {result.stdout} {result.stderr}"]
     report = json.loads(result.stdout)
-    alarms = report["members"]["down"] + report["services"]["short"] + report["values"]["problems"]
-    alarms += [finding for finding in report["doctor"]["findings"] if finding["code"] not in AFTERMATH]
-    return [f"{machine}: serf status raises a false alarm: {alarm}" for alarm in alarms]
+
+    # A machine that vanished before any survivor stored its name is missed by nobody.
+    lost = gone & (set(report["members"]["down"]) | set(machine.statuses()))
+    true = {("member-down", name) for name in lost} | {("service-failing", it.name) for it in machines if not it.is_healthy}
+    if not any(it.is_healthy for it in available):
+        true.add(("service-unavailable", "web"))
+    if jobs and all(it.is_drained for it in jobs):
+        true.add(("service-unavailable", "job"))
+
+    seen = {(it["code"], it["node"] or it.get("service")) for it in report["problem_list"] if it["severity"] == "error"}
+    # An agent remembers the instances of a lost machine only until its own restart.
+    if lost and not jobs:
+        seen.discard(("service-unavailable", "job"))
+
+    if seen != true or result.returncode != (2 if true else 0):
+        difference = f"has {sorted(seen - true)} and lacks {sorted(true - seen)}"
+        return [f"{machine}: serf status exits with {result.returncode}, {difference}: {report['doctor']['findings']}"]
+    return []

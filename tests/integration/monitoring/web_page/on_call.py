@@ -128,10 +128,10 @@ def change_of_a_value_is_undone(page: Page) -> None:
 
 
 def service_shows_its_dns_name_and_sites(page: Page) -> None:
-    local = PageAgent("web-1", site="ams", services=[WEB])
+    local = PageAgent("web-1", site="ams", dns_domain="corp", services=[WEB])
     PageAgent("web-2", local, site="fra", services=[WEB])
     page.open(local, "services/web")
-    page.shows(".facts", "DNS name web.service.serf Sites ams 1 of 1 fra 1 of 1 Local group ams 1 of 1 local.web.service.serf")
+    page.shows(".facts", "DNS name web.service.corp Sites ams 1 of 1 fra 1 of 1 Local group ams 1 of 1 local.web.service.corp")
 
     local.request("PUT v1/local/drain")
     page.shows(".facts", "Local group ams 0 of 1 fra 1 of 1")

@@ -52,7 +52,7 @@ export function serviceView({ services }, { subject, parameters }) {
 
 /** How clients find the service, and where it runs. @param {Service} service */
 function discoveryPanel({ name, instances }) {
-  const dnsName = DNS_LABEL.test(name) && `${name}.service.${store.summary?.dns_domain ?? "serf"}`;
+  const dnsName = DNS_LABEL.test(name) && `${name}.service.${store.summary?.dns_domain}`;
   const local = listFor("local", name)?.document;
 
   /** @type {[string, Content][]} */
