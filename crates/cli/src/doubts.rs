@@ -11,7 +11,7 @@ use crate::suggestion::{Suggestion, shell_word};
 /// HashiCorp's flags that cannot redirect a change to other machines. Scripts may rely on how they are parsed: after an
 /// argument they are arguments, and the last of several values wins.
 const LENIENT: [(&str, &[&str]); 10] = [
-    ("event", &["coalesce"]),
+    ("event", &["coalesce", "format"]),
     ("info", &["format", "rpc-addr", "rpc-auth"]),
     ("join", &["replay"]),
     ("keys", &["install", "use", "remove", "list"]),
@@ -53,11 +53,16 @@ const QUERY_ONLY: [&str; 3] = ["node", "where", "at-a-time"];
 /// Returns the notes about flags that are dropped as in HashiCorp's Serf, or the reason to refuse the line.
 pub(crate) fn check(command: &Command, words: &[Text], flags: &Flags) -> Result<Vec<String>, String> {
     check_values(command, flags)?;
+    check_dashes(flags)?;
     check_arguments(command, words, flags)?;
 
     let mut notes = check_repeats(command, flags)?;
     if let Some(word) = flags.flag_after_arguments().filter(|_| command.connects) {
         notes.push(format!("{word} follows an argument, so it is not parsed as a flag; put flags first."));
+    } else if command.flag("payload-file").is_some() {
+        let mut names = flags.split_arguments().0.iter().filter_map(flag_name);
+        let selector = names.find(|name| ["name", "service", "tag"].contains(&name.as_str()));
+        notes.extend(selector.map(|name| format!("-{name} is sent as the payload, and selects no members.")));
     }
     Ok(notes)
 }
@@ -69,6 +74,11 @@ fn is_lenient(command: &Command, name: &str) -> bool {
         _ if command.ignores_arguments => true,
         _ => LENIENT.iter().any(|(owner, names)| *owner == command.name && names.contains(&name)),
     }
+}
+
+/// No script for HashiCorp's Serf has these flags.
+fn is_deploy(command: &Command, flags: &Flags) -> bool {
+    command.name == "query" && DEPLOY_FLAGS.iter().any(|name| flags.given(name).is_some())
 }
 
 fn is_setting(command: &Command, flag: Flag) -> bool {
@@ -92,14 +102,26 @@ fn check_values(command: &Command, flags: &Flags) -> Result<(), String> {
     ))
 }
 
+/// A chat or a word processor turns the hyphens of a pasted flag into a dash.
+fn check_dashes(flags: &Flags) -> Result<(), String> {
+    for word in flags.split_arguments().0.iter().map(Text::to_string) {
+        let Some(rest) = word.strip_prefix(['\u{2010}', '\u{2011}', '–', '—', '−']) else { continue };
+        if rest.split('=').next().is_some_and(|name| flags.has(name)) {
+            let meant = shell_word(format!("-{rest}"));
+            return Err(format!(
+                "Error: a flag begins with a typographic dash. Nothing was changed. Write {meant}."
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn check_arguments(command: &Command, words: &[Text], flags: &Flags) -> Result<(), String> {
     let (arguments, _) = flags.split_arguments();
     let has_payload = command.flag("payload-file").is_some();
     let is_query_only = |name: &str| command.name == "event" && QUERY_ONLY.contains(&name);
-    // No script for HashiCorp's Serf has these flags.
-    let is_deploy = command.name == "query" && DEPLOY_FLAGS.iter().any(|name| flags.given(name).is_some());
     let is_misplaced = |name: &String| match flags.has(name) {
-        true => is_deploy || !is_lenient(command, name),
+        true => is_deploy(command, flags) || !is_lenient(command, name),
         false => is_query_only(name) || (has_payload && is_misspelt(command, name)),
     };
     let Some(name) = arguments.iter().filter_map(flag_name).find(is_misplaced) else { return Ok(()) };
@@ -124,7 +146,10 @@ fn check_arguments(command: &Command, words: &[Text], flags: &Flags) -> Result<(
 /// Whether a payload is a slip such as `-at-a-tme` or `-nodes`. Short names say too little: `-mode` is no `-node`.
 fn is_misspelt(command: &Command, name: &str) -> bool {
     let strict = || command.flags().map(|flag| flag.name).filter(|own| !is_lenient(command, own));
-    strict().any(|own| name.strip_suffix('s') == Some(own))
+    let is_swapped = name.len() == 4
+        && "node".chars().all(|letter| name.contains(letter))
+        && nearest(name, ["node"]).is_some();
+    (command.name == "query" && (name == "nodes" || is_swapped))
         || nearest(name, strict().filter(|own| own.contains('-'))).is_some()
 }
 
@@ -142,6 +167,11 @@ fn check_repeats(command: &Command, flags: &Flags) -> Result<Vec<String>, String
         }
 
         if flag.value == "KEY=REGEXP" {
+            if let Some(key) = repeated_key(&values).map(shell_word).filter(|_| is_deploy(command, flags)) {
+                return Err(format!(
+                    "Error: -{name} has two values for {key}. Nothing was changed. Write -{name} {key}='A|B'."
+                ));
+            }
             notes.extend(repeated_key(&values).map(shell_word).map(|key| {
                 format!("only the last -{name} for {key} counts. To match either value, write -{name} {key}='A|B'.")
             }));

@@ -37,11 +37,13 @@ impl<'a> Suggestion<'a> {
         self
     }
 
-    /// Turns the arguments into values of a flag, except for the `kept` words.
+    /// Turns the arguments into values of a flag, except for the `kept` words, and switches that lack their dash.
     pub(crate) fn arguments_as(mut self, name: &str, kept: &[&str]) -> Self {
         for word in [std::mem::take(&mut self.arguments), std::mem::take(&mut self.literals)].concat() {
             if kept.iter().any(|kept| word == *kept) {
                 self.arguments.push(word);
+            } else if self.command.flag(&word.to_string()).is_some_and(|flag| flag.kind == Kind::Switch) {
+                self = self.with(&word.to_string(), "true");
             } else {
                 self = self.with(name, &word.to_string());
             }

@@ -199,7 +199,7 @@ fn require_gone(cx: &Context, name: &Name) -> ApiResult<()> {
             Err((StatusCode::CONFLICT, format!("the member {quoted} is {status}; {remedy}")))
         }
         // After a restart, the agent can wait for a member that it no longer lists.
-        None if node.absent_members().contains(name) => Ok(()),
+        None if node.absent_members().contains(name) || cx.core().has_departed(name) => Ok(()),
         None => {
             Err((StatusCode::NOT_FOUND, format!("unknown member {quoted}; GET /v1/members lists the names")))
         }

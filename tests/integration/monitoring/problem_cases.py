@@ -210,6 +210,7 @@ def missing_handler(victim):
     with victim.configured(event_handlers=["user:ping=./handler hunter2"]):
         victim.command("event -coalesce=false ping")
         yield
+        assert victim.reload().returncode == 0 and "handler-broken" in victim.attempt("status").stdout
         write("n2/handler", "#!/bin/sh\n")
         victim.command("event -coalesce=false ping")
         victim.await_no_problem()

@@ -87,6 +87,7 @@ pub struct Core {
     catalog: Arc<LiveCatalog>,
     matcher: FilterMatcher,
     enforces_encryption: bool,
+    members_max: usize,
     /// The label of the gossip, for invitations.
     label: String,
     dns_domain: String,
@@ -161,6 +162,7 @@ impl Core {
             catalog,
             matcher: FilterMatcher::default(),
             enforces_encryption: keys::enforces_encryption(config),
+            members_max: config.node.gossip.limits.max_members,
             label: lossy(&config.node.serf.gossip.label),
             dns_domain: config.settings.dns_domain.clone(),
             templates: NamedTemplates::new(&config.templates),
@@ -296,6 +298,11 @@ impl Core {
     /// Joins the members at these addresses. Returns the number of nodes that have answered.
     pub(crate) async fn join(&self, addresses: &[String], replay: bool) -> Result<usize, JoinError> {
         join::join_for_client(&self.serf, addresses, replay).await
+    }
+
+    /// Whether a member has left with services. The agent remembers that longer than it lists the member.
+    pub fn has_departed(&self, member: &Name) -> bool {
+        self.history.has_departed(member)
     }
 
     pub(crate) async fn force_leave(&self, member: Name, removal: Removal) -> Result<(), serfdom::Error> {

@@ -26,6 +26,7 @@ pub(crate) fn problems(
     telemetry: &Telemetry,
     locality: &Locality,
     observations: Observations,
+    shows_secrets: bool,
 ) -> Vec<Problem> {
     let members = serf.members();
     let sites = SiteReport::of(locality, &members, &serf.lost_sites());
@@ -40,6 +41,7 @@ pub(crate) fn problems(
 
     let mut problems = sites.findings;
     for (name, fault) in faults.into_iter().map(|fault| (serf.name().clone(), fault)).chain(of_members) {
+        let fault = if shows_secrets { fault } else { fault.without_secrets() };
         problems.extend(serf.member(&name).map(|member| fault.problem(name.as_bytes(), member.addr)));
     }
     problems

@@ -99,13 +99,21 @@ impl State {
 
     pub(super) fn end_departure(&mut self, member: &Name) {
         let Some(entry) = self.departure_mut(member) else { return };
-        (entry.services, entry.is_written) = (Vec::new(), false);
-        self.changes.send_replace(());
+
+        // Otherwise the alarm would return for each member that has left before.
+        let position = entry.position;
+        for service in entry.services.clone() {
+            self.forget_until(position, &service);
+        }
     }
 
     /// Forgets a service, because somebody has removed an instance on purpose.
     pub(super) fn retire(&mut self, service: &str) {
-        for entry in self.queues.of_topic_mut(Topic::Membership) {
+        self.forget_until(i64::MAX, service);
+    }
+
+    fn forget_until(&mut self, last: i64, service: &str) {
+        for entry in self.queues.of_topic_mut(Topic::Membership).filter(|entry| entry.position <= last) {
             if let Some(position) = entry.services.iter().position(|name| name.eq_ignore_ascii_case(service))
             {
                 entry.services.remove(position);

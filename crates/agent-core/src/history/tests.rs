@@ -604,3 +604,17 @@ fn member_that_is_forced_out_leaves_no_departure() {
 
     assert!(history.departed_services().is_empty());
 }
+
+#[test]
+fn only_the_prune_of_the_last_member_retires_a_service() {
+    let history = &History::new("a".into());
+    for name in ["b", "c", "d"] {
+        announce(history, name, &[web(json!({}))]);
+        change(history, &format!("{name} left"), Cause::Left);
+    }
+
+    history.record_prune(&"b".into());
+    assert_eq!(history.departed_services(), [("web".to_owned(), "d".into())]);
+    history.record_prune(&"d".into());
+    assert!(history.departed_services().is_empty());
+}

@@ -67,6 +67,7 @@ impl Fault {
             | Self::Setup { .. }
             | Self::HandlerFailing { .. }
             | Self::HandlerSlow
+            | Self::HandlerStuck { .. }
             | Self::MetricsUnsent { .. }
             | Self::ContainerLabels { .. }
             | Self::InvalidTag { .. } => Severity::Warning,
@@ -82,12 +83,21 @@ impl Fault {
         | Self::RestartFailed { error }
         | Self::JoinFailing { error }
         | Self::Setup { error }
+        | Self::RefusedMessage { text: error, .. }
         | Self::Containers { error, .. }
         | Self::ContainerLabels { error, .. } = &mut self
         {
             "`serf status` on that machine has the details".clone_into(error);
         }
-        self
+
+        // Only an admin may list roles and invitations.
+        match self {
+            Self::BeyondRole { flags, .. } => Self::BeyondRole { role: "ROLE".to_owned(), flags },
+            Self::UnfinishedRevocation { .. } => Self::SomeRevocationUnfinished,
+            Self::ExcludedInvitation { .. } => Self::SomeInvitationExcluded,
+            Self::Unverified { .. } => Self::NoInvitation,
+            other => other,
+        }
     }
 }
 
@@ -220,6 +230,10 @@ faults! {
         "`serf keys -rotate -exclude` has shut out the invitation for '{names}'. It is still valid, but no machine can \
          fetch a key with it.",
         "Give a new invitation to any machine that should stay, and then run `serf revoke {id:016x}` on an admin.";
+    SomeRevocationUnfinished: "revocation-unfinished", "A revocation is not finished, so that machine may still have access.",
+        "Run `serf status` on an admin, which prints the command to finish it.";
+    SomeInvitationExcluded: "invitation-excluded", "A key rotation has shut out an invitation that is still valid.",
+        "Run `serf status` on an admin, which prints the command to revoke it.";
     RetainedValues { count: usize }: "retained-values",
         "It retains {count} value(s) from a writer that has lost its right, so new members do not receive them.",
         "To keep them, run `serf trust adopt NODE` on an admin. To discard one, overwrite or delete its key.";
@@ -248,9 +262,11 @@ faults! {
         "Start it again. If you have retired the service, run `serf force-leave -prune {name}`.";
     InvalidTag { text: String }: "invalid-tag", "Its {text}.", "Change the tag in its configuration, or with `serf tags` there.";
     JoinFailing { error: String }: "join-failing", "It is alone, and cannot join its cluster: {error}.",
-        "Run `serf doctor`, which probes the addresses of 'retry_join'.";
+        "Run `serf doctor`, which probes the join addresses, or `serf doctor ADDRESS`.";
     MulticastFailing { error: String }: "mdns-failing", "It cannot search for members with multicast DNS: {error}.",
         "Check that its network interface is up and allows multicast, or use 'retry_join' instead of 'discover'.";
+    MembersFull { max: usize }: "members-full", "It has reached its limit of {max} members, so it refuses new ones.",
+        "Raise 'gossip.max_members' on all nodes, and restart them.";
     KeysLocked: "keys-locked", "Its keys are locked, because a rotation that excludes members was interrupted.",
         "Repeat the `serf keys -rotate -exclude` or `serf revoke` that began it.";
     ReloadRejected { error: String }: "reload-rejected", "Its last reload was rejected: {error}.",
@@ -276,6 +292,8 @@ faults! {
         "Check that the commands in it exist and are executable. {UNTIL_NEXT_RUN}";
     HandlerFailing { program: String, error: String }: "handler-failing", "Its event handler {program} failed the last time: {error}.",
         "`serf monitor -log-level=debug` on that machine shows the output of each run. {UNTIL_NEXT_RUN}";
+    HandlerStuck { program: String }: "handler-slow", "Its event handler {program} has been running for over a minute.",
+        "Later events for it have to wait, so stop it if it hangs, and set 'event_handler_timeout'.";
     HandlerSlow: "handler-slow", "Its event handlers are too slow, so it has dropped events.",
         "Its log names the script. Speed it up, or set 'event_handler_timeout'.";
     MetricsUnsent { collector: String, error: String }: "metrics-unsent", "It cannot send metrics to {collector}: {error}.",

@@ -73,7 +73,7 @@ impl Reports {
         });
     }
 
-    pub fn clear(&self, is_cleared: fn(&Source) -> bool) {
+    pub fn clear(&self, is_cleared: impl Fn(&Source) -> bool) {
         self.state().reports.retain(|report| !is_cleared(&report.source));
         self.0.review.notify_one();
     }
@@ -130,6 +130,21 @@ impl Reports {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tokens_see_neither_keys_nor_invitations() {
+        let secret = || "hunter2".to_owned();
+        for fault in [
+            Fault::RefusedMessage { text: secret(), ago: 1 },
+            Fault::UnfinishedRevocation { names: secret(), id: 1 },
+            Fault::ExcludedInvitation { names: secret(), id: 1 },
+            Fault::Unverified { reason: secret() },
+            Fault::BeyondRole { role: secret(), flags: String::new() },
+        ] {
+            let (whole, public) = (fault.problem(b"", ""), fault.without_secrets().problem(b"", ""));
+            assert!(whole.code == public.code && !format!("{public:?}").contains("hunter2"), "{public:?}");
+        }
+    }
 
     #[test]
     fn report_replaces_only_that_of_its_source_and_can_expire() {

@@ -34,7 +34,7 @@ use self::error::{LeaveError, ReloadError, StartError};
 use self::restart::{Copies, Inheritance};
 use crate::rpc::RpcServer;
 use crate::tasks::certificate::CertificateWatch;
-use crate::tasks::event_handlers::Handlers;
+use crate::tasks::event_handlers::{Handlers, clear_faults};
 use crate::tasks::join::{follow_addresses, retry_join};
 use crate::tasks::mdns::Discovery;
 use crate::tasks::templates::TemplateRunner;
@@ -330,8 +330,8 @@ impl Agent {
         self.core.tokens().replace(&plan.tokens);
         self.core.set_remote_maintenance_disabled(plan.disable_remote_maintenance);
         self.core.set_event_handlers(plan.event_handlers.clone());
+        clear_faults(self.core.reports(), &plan.event_handlers);
         tasks.handlers.replace(plan.event_handlers);
-        self.core.reports().clear(|source| matches!(source, Source::Handler(_)));
 
         tasks.certificate.replace(plan.tls);
         setup::report_warnings(&self.core, &plan.warnings);

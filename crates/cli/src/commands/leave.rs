@@ -26,10 +26,12 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         return Err(wrong_agent(&name));
     }
     if let Some(word) = flags.arguments.first()
-        && out.is_terminal
         && node_name(&agent).await? != *word
     {
-        return Err(wrong_agent(&word.to_string()));
+        if out.is_terminal {
+            return Err(wrong_agent(&word.to_string()));
+        }
+        info::warn(&format!("'{}' is ignored, and the agent of this node stops", escape_control(word)));
     }
 
     // A cleanup script may mean an agent on the default port that has already exited.

@@ -20,7 +20,7 @@ pub(crate) const COMMAND: Command = Command {
         CONFIG_FLAGS[1],
         CONFIG_ENV,
         Flag::integer("pid").help(
-            "Reload only the agent with this process ID, and fall back to SIGHUP if it cannot be reached, \
+            "Reload only the agent with this process ID. On Linux, fall back to SIGHUP if it cannot be reached, \
              for example because you have just changed its address or token.",
         ),
         FORMAT,
@@ -34,7 +34,7 @@ pub(crate) const COMMAND: Command = Command {
     failure: "The configuration has an error, or the agent could not be reached.",
     examples: &[
         ("serf reload", "Apply the files as they are now."),
-        ("serf reload -config-dir=/etc/serf", "Take the agent's address and token from its configuration."),
+        ("serf reload -config-dir=/etc/serf -pid=812", "Reload the way the systemd unit does."),
     ],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
@@ -104,6 +104,14 @@ async fn connect_as_configured(flags: &Flags, loaded: &Loaded) -> Result<Client>
 
 /// A signal has no reply, so the result is that of this command's own look at the files.
 fn signal(process: u32, cause: &str, loaded: Option<&Loaded>) -> Result {
+    // SIGHUP ends most other programs, and a PID file can be stale.
+    let arguments = std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
+    if !arguments.split(|byte| *byte == 0).skip(1).any(|word| word == b"agent") {
+        return Err(
+            format!("{cause}\nProcess {process} is not known to be an agent, so it got no signal.").into()
+        );
+    }
+
     hang_up(process)
         .map_err(|error| format!("{cause}\nError signalling process {process}: {}", os_error(&error)))?;
     error_line(&format!("Note: sent SIGHUP instead, so the agent's log has the result. {cause}"));

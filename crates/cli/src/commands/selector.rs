@@ -144,7 +144,10 @@ pub(super) async fn other_member_in_arguments(agent: &Client, flags: &Flags) -> 
     let (own, others): (Vec<_>, Vec<_>) = members.iter().partition(|member| member.name == local);
 
     let is_among = |members: &[&Member], word: &str| members.iter().any(|member| is_known_as(member, word));
-    let mut words = flags.arguments.iter().map(Text::to_string);
+    let mut words = flags.arguments.iter().map(|word| {
+        let word = word.to_string();
+        word.trim_start_matches('-').strip_prefix("node=").unwrap_or(&word).to_owned()
+    });
     Ok(words.find(|word| is_among(&others, word) && !is_among(&own, word)))
 }
 

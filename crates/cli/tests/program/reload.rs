@@ -1,5 +1,6 @@
 //! `serf reload`: what it prints, and how a service manager's command line finds the agent.
 
+use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -21,6 +22,7 @@ fn reload(agent: &Agent, settings: &Value) -> String {
 }
 
 /// The command of the systemd unit. Returns its exit code, and whether it has fallen back to the signal.
+#[cfg(target_os = "linux")]
 fn reload_as_unit(agent: &Agent, content: &str) -> (Option<i32>, bool) {
     agent.write("agent.json", content);
     let mut command = Command::new(Program::Ours.path());
@@ -52,6 +54,7 @@ fn tags_that_are_too_long_are_not_listed_as_changed() {
     assert!(output.ends_with("partly rejected.\n(1)"), "{output}");
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn unit_reloads_its_own_agent_even_if_the_file_names_another() {
     let (own, other) = (started(&json!({})), started(&json!({})));
@@ -62,4 +65,15 @@ fn unit_reloads_its_own_agent_even_if_the_file_names_another() {
     assert_eq!(reload_as_unit(&own, &at(&own, "lan")), (Some(0), false));
     assert_eq!(reload_as_unit(&own, &at(&other, "moon")), (Some(1), true));
     assert!(!other.log().contains("Reloading configuration"));
+}
+
+#[test]
+fn stale_process_id_gets_no_signal() {
+    let agent = started(&json!({}));
+    let mut other = Command::new("sleep").arg("600").spawn().unwrap();
+    let output = output_and_code(&agent.cli("reload", &[&format!("-pid={}", other.id())]));
+
+    other.kill().unwrap();
+    assert_eq!(other.wait().unwrap().signal(), Some(9));
+    assert!(output.ends_with("no signal.\n(1)"), "{output}");
 }

@@ -31,10 +31,7 @@ impl Core {
 
         self.review_disk().await;
         let listing = LISTING.lock().await;
-        let mut observations = self.observations();
-        if errors != CheckErrors::Included {
-            observations.reported = observations.reported.into_iter().map(Fault::without_secrets).collect();
-        }
+        let (observations, shows_secrets) = (self.observations(), errors == CheckErrors::Included);
         let (core, catalog) = (self.clone(), self.catalog.current().await);
 
         spawn_blocking(move || {
@@ -47,7 +44,13 @@ impl Core {
                 }
                 all.push(Problem::of_item(&item, ""));
             }
-            all.extend(known::problems(&core.serf, &core.telemetry, &core.catalog.locality(), observations));
+            all.extend(known::problems(
+                &core.serf,
+                &core.telemetry,
+                &core.catalog.locality(),
+                observations,
+                shows_secrets,
+            ));
 
             let (mut problems, warnings): (Vec<_>, Vec<_>) = all.into_iter().partition(Problem::is_error);
             problems.extend(warnings);

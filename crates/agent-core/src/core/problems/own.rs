@@ -12,6 +12,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use crate::core::values::NO_DATA_DIR;
 use crate::core::{Core, data_dir};
 use crate::doctor::known::Observations;
 use crate::doctor::templates;
@@ -34,6 +35,9 @@ impl Core {
 
     pub(in crate::core) fn observations(&self) -> Observations {
         let mut reported = self.own_faults();
+        if self.data_dir.is_none() && self.values.has_warned() {
+            reported.push(Fault::Setup { error: NO_DATA_DIR.to_owned() });
+        }
         reported.extend(self.template_failures.list().into_iter().map(templates::fault_of));
         Observations {
             has_data_dir: self.data_dir.is_some(),
@@ -55,8 +59,13 @@ impl Core {
     fn own_faults(&self) -> Vec<Fault> {
         let mut faults = self.reports().faults();
         let gauges = self.serf.stats().gauges;
-        if gauges.members > 1 + gauges.failed + gauges.left {
+        let live = gauges.members - gauges.failed - gauges.left;
+        if live > 1 {
             faults.retain(|fault| !matches!(fault, Fault::JoinFailing { .. }));
+        }
+
+        if live >= self.members_max && self.serf.stats().gossip.refused_claims > 0 {
+            faults.push(Fault::MembersFull { max: self.members_max });
         }
 
         faults.extend(self.restarts.failure().map(|error| Fault::RestartFailed { error }));
@@ -126,6 +135,8 @@ impl Core {
             .then(|| Fault::RestartNeeded { keys: report.restart_for.join(", ") });
         self.reports().set(Source::Reload, rejected.take(1).chain(doomed.take(1)).chain(pending));
 
-        self.history.record_reload(&report.changed, !report.errors.is_empty());
+        let mut changed = report.changed.clone();
+        changed.extend(report.restart_for.iter().map(|key| format!("{key}: needs a restart")));
+        self.history.record_reload(&changed, !report.errors.is_empty());
     }
 }

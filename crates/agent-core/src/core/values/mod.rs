@@ -22,7 +22,7 @@ use self::history::DeletedValue;
 use self::versions::{Version, Versions};
 use super::Core;
 
-const NO_DATA_DIR: &str = "this agent keeps the shared values only in memory, so they will be lost if all \
+pub(super) const NO_DATA_DIR: &str = "this agent keeps the shared values only in memory, so they will be lost if all \
     nodes go down together; set data_dir or -data-dir";
 
 /// Maximum wait for the copies of all values. A restored backup can have 64 MiB.
@@ -141,6 +141,11 @@ impl ValueStore {
     fn with_versions<T>(&self, work: impl FnOnce(&mut Versions) -> T) -> T {
         let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
         work(versions.get_or_insert_with(|| Versions::new(self.serf.values().watch(""))))
+    }
+
+    /// Without a data directory, whether a client has written a value.
+    pub(super) fn has_warned(&self) -> bool {
+        !self.must_warn.load(Relaxed)
     }
 
     fn take_warning(&self) -> Option<&'static str> {

@@ -17,7 +17,7 @@ use serfdom_agent_core::core::Core;
 use serfdom_agent_core::core::catalog::LiveCatalog;
 use serfdom_agent_core::core::queries::majority::confirm_majority;
 use serfdom_agent_core::core::queries::results::{PendingResult, Results};
-use serfdom_agent_core::problems::{Fault, Source};
+use serfdom_agent_core::problems::{Fault, Reports, Source};
 use serfdom_agent_core::telemetry::Telemetry;
 use serfdom_client::remote::queries::{HandlerResult, HandlerStatus, OUTPUT_MAX};
 use serfdom_config::events::VALUES_KIND;
@@ -27,7 +27,7 @@ use serfdom_support::logging::log_limiter::LogLimiter;
 use serfdom_support::text::logged_name;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use self::input::{HandlerEvent, LocalNode};
 use self::process::{KEPT_MAX, ScriptRun};
@@ -45,6 +45,16 @@ const NEXT_RUN_TIME: Duration = Duration::from_millis(10);
 
 /// How long a dropped event counts as a problem.
 const DROP_LIFETIME: Duration = Duration::from_secs(60);
+
+/// A run that takes longer counts as a problem until it ends.
+const STUCK_AFTER: Duration = Duration::from_secs(60);
+
+/// A reload gives each handler a fresh start, unless its program is still missing.
+pub(crate) fn clear_faults(reports: &Reports, handlers: &EventHandlers) {
+    let is_broken =
+        |script: &str| handlers.list.iter().any(|it| *it.script == *script) && process::lacks_program(script);
+    reports.clear(|source| matches!(source, Source::Handler(script) if !is_broken(script)));
+}
 
 /// The event handlers of an agent.
 pub(crate) struct Handlers {
@@ -348,9 +358,18 @@ impl Runner {
             }
 
             let start = Instant::now();
-            let ended = run.execute(input_guard, serf.closed()).await;
+            let report =
+                |fault: Option<Fault>| telemetry.reports().set(Source::Handler(run.script.clone()), fault);
+            let mut execution = std::pin::pin!(run.execute(input_guard, serf.closed()));
+            let ended = match timeout_at(start + STUCK_AFTER, &mut execution).await {
+                Ok(ended) => ended,
+                Err(_) => {
+                    report(Some(Fault::HandlerStuck { program: run.program() }));
+                    execution.await
+                }
+            };
             telemetry.record_script_run(&run.script, start.elapsed());
-            telemetry.reports().set(Source::Handler(run.script.clone()), run.fault(&ended.result));
+            report(run.fault(&ended.result));
 
             if let Cause::Event(event, _) = &job.cause
                 && let Event::Query(query) = &**event

@@ -91,13 +91,21 @@ impl ScriptRun {
 
     /// What a run says about its handler. The exit code for a query is an answer, which its sender sees.
     pub(super) fn fault(&self, result: &HandlerResult) -> Option<Fault> {
-        // The arguments may be secret.
-        let (program, error) = (shell::program(&self.script).to_owned(), result.reason.clone());
+        let (program, error) = (self.program(), result.reason.clone());
         match result.exit_code {
+            _ if result.status == HandlerStatus::Ok
+                || (self.kind == "query" && !lacks_program(&self.script)) =>
+            {
+                None
+            }
             Some(126 | 127) => Some(Fault::HandlerBroken { program, error }),
-            _ if result.status == HandlerStatus::Ok || self.kind == "query" => None,
             _ => Some(Fault::HandlerFailing { program, error }),
         }
+    }
+
+    /// The arguments may be secret.
+    pub(super) fn program(&self) -> String {
+        shell::program(&self.script).to_owned()
     }
 
     fn result(&self, outcome: &Outcome) -> HandlerResult {
@@ -230,6 +238,12 @@ impl ScriptRun {
         processes.kill();
         sleep(OUTPUT_GRACE).await;
     }
+}
+
+/// Whether a script begins with the path of a file that doesn't exist.
+pub(super) fn lacks_program(script: &str) -> bool {
+    let program = shell::program(script);
+    program.contains('/') && std::fs::metadata(program).is_err()
 }
 
 /// Formats output for the log. Keeps newlines and tabs, and escapes other control characters.

@@ -306,7 +306,11 @@ impl Search {
 
         match join(&self.serf, &new, self.replay).await {
             Ok(joined) => log::info!(target: "agent.mdns", "Joined {} hosts", joined.contacted.len()),
-            Err(error) => log::error!(target: "agent.mdns", "Failed to join: {}", on_one_line(&error)),
+            Err(error) => {
+                let error = on_one_line(&error);
+                log::error!(target: "agent.mdns", "Failed to join: {error}");
+                self.reports.set_for(2 * POLL_INTERVAL, Source::Join, Some(Fault::JoinFailing { error }));
+            }
         }
     }
 }

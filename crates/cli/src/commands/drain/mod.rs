@@ -68,10 +68,19 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let plan = Plan::request(&agent, &selector, flags).await?;
     let is_list = selector.may_select_several() || flags.is_on("all-instances") || plan.targets.len() > 1;
     let is_dry_run = flags.is_on("dry-run");
+    let skipped = if is_dry_run {
+        Preview::of_cluster(&agent, &BTreeSet::new()).await?.skipped
+    } else {
+        BTreeMap::new()
+    };
 
     let mut changed = Vec::new();
     for target in &plan.targets {
-        let result = if is_dry_run { Ok(Vec::new()) } else { change(&agent, target, drained, flags).await };
+        let result = match target.node.as_ref().and_then(|node| skipped.get(node)) {
+            Some(reason) => Err(reason.into()),
+            None if is_dry_run => Ok(Vec::new()),
+            None => change(&agent, target, drained, flags).await,
+        };
         match result {
             Ok(warnings) => {
                 let (text, document) = describe(target, drained, is_dry_run);
@@ -107,6 +116,13 @@ fn wants_drain(flags: &Flags) -> Result<bool> {
         [word] if *word == "on" => return Ok(true),
         [word] if *word == "off" => return Ok(false),
         words if words.iter().all(|word| STATES.iter().any(|state| word == state)) => {}
+        // A line with the misspelt word as a member would drain where the user wanted to undrain.
+        [word]
+            if ["of", "oof", "offf", "no", "on", "off"]
+                .contains(&word.to_string().to_lowercase().as_str()) => {}
+        _ if flags.given("reason").is_some() => {
+            message += "\nPut a reason of several words in quotes, and select a member with -node=NAME."
+        }
         _ => {
             let line = Suggestion::of(&COMMAND, flags).arguments_as(NODE.name, &STATES);
             message += &format!("\n-service=ID selects a service, and -node=NAME a member:\n    {line}");

@@ -301,3 +301,11 @@ fn percentage_is_for_the_cluster_or_for_whole_sites() {
     succeed(&a, "services", "weight web green=10% -where site=ams");
     wait_weights(&a, &[9, 1, 2]);
 }
+
+#[test]
+fn percentage_leaves_out_an_instance_that_was_set_to_0() {
+    let agent = InProcess::start("a", pool(&[("blue", 1), ("blue", 1), ("green", 1)]));
+    succeed(&agent, "services", "weight blue-1 0");
+    succeed(&agent, "services", "weight web blue=90% green=10%");
+    wait_weights(&agent, &[9, 0, 1]);
+}

@@ -71,7 +71,10 @@ function sendToAll(kind, form, send) {
 
 /** A rolling deploy must not depend on an open tab, so the page only writes its command. */
 function rollingDeploy() {
-  const tags = words(query.get("tags")).flatMap((tag) => ["-where", tag]);
+  const tags = words(query.get("tags")).flatMap((tag) =>
+    // The form takes a star literally, but -where would match any value.
+    tag.match(/^[^=]+=\*$/) ? ["-tag", `${tag.slice(0, -1)}^[*]$`] : ["-where", tag]
+  );
   const nodes = words(query.get("nodes")).map((node) => `-node=${node}`);
   const message = [query.get("name") || "NAME", query.get("payload")].filter(Boolean);
   if (message.some((text) => text.startsWith("-"))) message.unshift("--");

@@ -259,6 +259,13 @@ fn preview(pool: &mut Pool, steps: &[Step], flags: &Flags, out: &mut Output) -> 
 
         let amount = weight.map_or_else(|| "of its definition".to_owned(), |weight| weight.to_string());
         for target in targets {
+            if pool.instances.iter().any(|it| target.is(it) && it.status == "failed") {
+                info::warn(&format!(
+                    "the {} would be skipped, because its member has failed",
+                    target.title()
+                ));
+                continue;
+            }
             out.record(
                 format!("The {} would have the weight {amount}", target.title()),
                 &json!({"dry_run": true, "node": target.node, "id": target.id, "weight": weight}),

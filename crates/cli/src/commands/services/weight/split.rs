@@ -13,7 +13,12 @@ pub(super) fn plan(percents: &[(&str, f64)], pool: &Pool) -> Result<Vec<Step>, S
 
     let mut groups = Vec::new();
     for (&(tag, percent), tagged) in percents.iter().zip(&instances) {
-        let parts = tagged.iter().map(|it| Part { size: 1, serves: pool.would_serve(it) }).collect();
+        // An operator has taken out an instance at 0, unless its whole tag is waiting there.
+        let is_standby = tagged.iter().all(|it| it.weight == 0 || !pool.would_serve(it));
+        let parts = tagged
+            .iter()
+            .map(|it| Part { size: u16::from(is_standby || it.weight > 0), serves: pool.would_serve(it) })
+            .collect();
         let group = Group { percent, parts };
         if percent > 0.0 && group.serving_size() == 0.0 {
             return Err(format!(
