@@ -2,6 +2,8 @@
 
 #[cfg_attr(all(target_family = "wasm", not(tokio_unstable)), path = "no_sockets.rs")]
 mod sockets;
+#[cfg(all(target_os = "wasi", tokio_unstable))]
+mod wasi_listener;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};

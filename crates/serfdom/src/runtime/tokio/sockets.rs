@@ -6,9 +6,13 @@ use std::net::SocketAddr;
 use std::task::{Context, Poll, ready};
 
 use serfdom_proto::swim::{Address, Name};
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+#[cfg(not(target_os = "wasi"))]
+use tokio::net::TcpListener;
+use tokio::net::{TcpStream, UdpSocket};
 use tokio::runtime::Handle;
 
+#[cfg(target_os = "wasi")]
+use super::wasi_listener::TcpListener;
 use crate::net::{Connecting, Connection, Datagrams, Listener, for_socket};
 
 pub(super) fn udp(runtime: &Handle, socket: std::net::UdpSocket) -> io::Result<Box<dyn Datagrams>> {
