@@ -304,7 +304,8 @@ fn leave_with_an_unknown_word_is_rejected_on_a_terminal_only() {
     }
     assert_eq!(a.status_of("a").as_deref(), Some("alive"));
 
-    assert_eq!(piped(&a.rpc, "leave now"), "Graceful leave complete\n(0)");
+    let warning = "Warning: 'now' is ignored, and the agent of this node stops.";
+    assert_eq!(piped(&a.rpc, "leave now"), format!("{warning}\nGraceful leave complete\n(0)"));
     assert_eq!(a.exit_code(), Some(0));
 }
 
