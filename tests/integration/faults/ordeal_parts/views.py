@@ -61,6 +61,10 @@ def compare_status(cluster: Cluster, machine: Machine) -> list[str]:
     # An agent remembers the instances of a lost machine only until its own restart.
     if lost and not jobs:
         seen.discard(("service-unavailable", "job"))
+    # If lost machines were half of the cluster at a power failure, the others rightly say that their values may be stale.
+    for problem in report["problem_list"]:
+        if problem["code"] == "values-unconfirmed" and any(name in problem["problem"] for name in lost):
+            seen.discard(("values-unconfirmed", problem["node"]))
 
     if seen != true or result.returncode != (2 if true else 0):
         difference = f"has {sorted(seen - true)} and lacks {sorted(true - seen)}"
