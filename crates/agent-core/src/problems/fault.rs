@@ -90,9 +90,8 @@ impl Fault {
             "`serf status` on that machine has the details".clone_into(error);
         }
 
-        // Only an admin may list roles and invitations.
+        // Only an admin may list invitations.
         match self {
-            Self::BeyondRole { flags, .. } => Self::BeyondRole { role: "ROLE".to_owned(), flags },
             Self::UnfinishedRevocation { .. } => Self::SomeRevocationUnfinished,
             Self::ExcludedInvitation { .. } => Self::SomeInvitationExcluded,
             Self::Unverified { .. } => Self::NoInvitation,

@@ -139,7 +139,6 @@ mod tests {
             Fault::UnfinishedRevocation { names: secret(), id: 1 },
             Fault::ExcludedInvitation { names: secret(), id: 1 },
             Fault::Unverified { reason: secret() },
-            Fault::BeyondRole { role: secret(), flags: String::new() },
         ] {
             let (whole, public) = (fault.problem(b"", ""), fault.without_secrets().problem(b"", ""));
             assert!(whole.code == public.code && !format!("{public:?}").contains("hunter2"), "{public:?}");
