@@ -33,6 +33,20 @@ def fire(nodes: list[Container]) -> None:
         node.expect(f"tail -n 1 {HANDLED}", "user")
 
 
+def check_reload(node: Container) -> None:
+    """The result of `systemctl reload` is that of the agent, also when the files no longer lead to its address."""
+    node.write("/etc/serf/more.json", {"services": [{"name": "api", "prot": 80}]}, "644")
+    node.run("if systemctl reload serf; then exit 1; fi; systemctl is-active serf")
+    node.expect(f"{SERF} status | grep -c reload-rejected", "1")
+
+    for number, settings in enumerate([{}, {"rpc_addr": "127.0.0.1:7400"}]):
+        node.write("/etc/serf/more.json", {"tags": {"reload": str(number)}, **settings}, "644")
+        node.run("systemctl reload serf")
+        node.expect(f"{SERF} members | grep -c reload={number}", "1")
+    node.run("rm /etc/serf/more.json; systemctl reload serf; systemctl is-active serf")
+    print("ok a rejected reload fails, and the agent runs on")
+
+
 def main() -> None:
     with image_and_network(__doc__) as package, ExitStack() as machines:
         nodes = [machines.enter_context(machine(f"web-{n}", {"serfdom.deb": package})) for n in (1, 2, 3)]
@@ -60,6 +74,7 @@ def main() -> None:
         for node in nodes:
             node.expect(f"cat {HANDLED}", "user")
 
+        check_reload(nodes[0])
         nodes[2].run("systemctl stop serf")
         nodes[0].expect(f"{SERF} members -status=left | cut -d' ' -f1", "web-3")
         print("ok a stop is a leave")
