@@ -234,8 +234,8 @@ pub mod open_files {
     }
 }
 
-pub fn hang_up(_: u32) -> std::io::Result<()> {
-    Err(std::io::Error::other("Windows has no SIGHUP"))
+pub fn hang_up(_: u32) -> io::Result<()> {
+    Err(io::Error::other("Windows has no SIGHUP"))
 }
 
 /// Windows has no zombie processes.
