@@ -3,8 +3,9 @@
 use serde_json::{Value, json};
 use serfdom_agent::command_line::CollectTree;
 use serfdom_client::Client;
-use serfdom_client::remote::CallError;
 use serfdom_client::remote::keys::{self, Options, Progress, Recipient, Step};
+use serfdom_client::remote::trust::TrustStatus;
+use serfdom_client::remote::{CallError, send};
 
 use crate::commands::connect::connect;
 use crate::commands::{Failure, Preview, Result, absent_members, counted, exit_code, info};
@@ -37,11 +38,16 @@ async fn preview(agent: &Client, options: &Options, out: &mut Output) -> Result 
     let absent = absent_members(agent).await;
 
     if let Some(name) = preview.skipped.keys().find(|name| !options.excluded.contains(*name)) {
-        let name = escape_control(name);
-        return Err(format!(
-            "Error: the rotation would not start, because '{name}' has failed; start it, or -exclude it"
-        )
-        .into());
+        // An invited member fetches the key when it returns, so it needn't be up.
+        let has_invitations = matches!(send::<TrustStatus>(agent, &()).await, Ok(Some(_)));
+        if !has_invitations {
+            let name = escape_control(name);
+            return Err(format!(
+                "Error: the rotation would not start, because '{name}' has failed; start it, or -exclude it"
+            )
+            .into());
+        }
+        info::warn("the rotation only starts if each failed member can fetch the key with its invitation");
     }
     for name in
         options.excluded.iter().filter(|name| !preview.skipped.contains_key(*name) && !absent.contains(name))

@@ -107,6 +107,8 @@ fn members_that_were_down_during_a_revocation_leave_their_island() {
     let output = run(&ops, "revoke web-1");
     let text = printed(&output);
     assert!(output.status.success() && text.contains("after 0.2.0: web-2, web-3.\n"), "{text}");
+    let preview = run(&ops, "keys -rotate -dry-run");
+    assert!(preview.status.success() && printed(&preview).contains("Would skip web-2"), "{preview:?}");
     succeed(&ops, "keys -rotate");
     succeed(&ops, "kv put -copies=2 greeting hello");
     ops.kill();
