@@ -205,6 +205,15 @@ impl Sim {
         self.start(at)
     }
 
+    /// Gives a host another address, and tells its running node, as the driver does after a new DHCP lease.
+    pub fn move_to(&mut self, at: NodeIndex, addr: Address) {
+        self.installations[at].config.gossip.advertise = addr.clone();
+        self.drive(|testbed| {
+            testbed.move_host(at, addr.clone());
+            testbed.with_machine(at, |node, now| _ = node.move_to(now, addr));
+        });
+    }
+
     /// Kills the process of a node. Its operating system resets the open streams and refuses new ones.
     pub fn kill(&mut self, at: NodeIndex) {
         self.drive(|testbed| testbed.kill(at));

@@ -111,6 +111,10 @@ impl Context {
         self.config.tags = tags;
     }
 
+    pub(crate) fn set_address(&mut self, address: Address) {
+        self.config.gossip.advertise = address;
+    }
+
     pub(crate) fn state(&self) -> NodeState {
         self.state
     }

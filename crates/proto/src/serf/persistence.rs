@@ -57,6 +57,10 @@ impl Persistence {
         }
     }
 
+    pub(crate) fn record_own_address(&mut self, cx: &Context) {
+        self.recorder.add_member(cx.name(), &cx.config().gossip.advertise);
+    }
+
     pub(crate) fn set_clock_step(&mut self, nanos: i64) {
         self.clock_step = nanos;
     }

@@ -8,6 +8,7 @@ use core::{fmt, mem};
 
 use crate::swim::command::{CommandId, Event, Outcome};
 use crate::swim::config::Config;
+use crate::swim::identity::Address;
 use crate::swim::load::Load;
 use crate::swim::log::{Notice, Severity, Topic, TopicLimiter};
 use crate::swim::machine::{Output, Reason, StreamId};
@@ -104,9 +105,14 @@ impl Env {
         &self.config
     }
 
-    /// Replaces the meta data, the only setting that changes. Returns the old one.
+    /// Replaces the meta data, and returns the former one.
     pub(crate) fn replace_meta(&mut self, meta: Vec<u8>) -> Vec<u8> {
         mem::replace(&mut self.config.meta, meta)
+    }
+
+    /// Sets the advertised address, and returns the former one.
+    pub(crate) fn replace_address(&mut self, address: Address) -> Address {
+        mem::replace(&mut self.config.advertise, address)
     }
 
     /// Returns a new sequence number. All pings share the numbers, so an ack belongs to only one part.

@@ -10,6 +10,7 @@ use crate::swim::contacts::{Callee, Contacts, Step};
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Delegate;
 use crate::swim::gossip::Gossip;
+use crate::swim::identity::Address;
 use crate::swim::machine::{EVENTS_KEPT, Input, Machine, Output, Reason};
 use crate::swim::member::State;
 use crate::swim::seeds::ListId;
@@ -78,6 +79,13 @@ impl Membership {
     /// The gossip layer of this machine.
     pub fn gossip(&self) -> &Gossip {
         &self.gossip
+    }
+
+    /// Advertises another address, and tells the members. Returns false if the node has left, or if its delegate or its
+    /// allowed networks reject the address.
+    #[doc(hidden)]
+    pub fn move_to(&mut self, now: Instant, address: Address) -> bool {
+        self.gossip.move_to(&mut Cx::new(now, &mut *self.delegate, Some(&mut self.events)), address)
     }
 
     fn run(&mut self, now: Instant, input: Input<'_, Command>) {

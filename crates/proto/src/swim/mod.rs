@@ -23,6 +23,7 @@
 //! | `detector` | probes and health, crash checks, acks and relays, recovery |
 //! | `reachability` | inquiries, observations and verdicts on unreachable members |
 //! | `exchange` | streams and their limits, joins, push/pull |
+//! | `own_address` | where the cluster lists this node, whether peers reach it there, and its last move |
 //! | `pending` | commands that wait for a broadcast or an ack |
 //! | `contacts` | lost members and join addresses, and when to call them |
 //! | `gossip` | the coordinator |
@@ -56,6 +57,7 @@ mod members;
 mod membership;
 mod message;
 mod origin;
+mod own_address;
 mod pauses;
 mod pending;
 mod quota;

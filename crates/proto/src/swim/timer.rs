@@ -49,6 +49,8 @@ pub(crate) enum Timer {
     Claimants,
     /// A node that has just started tells its members about itself (`detector/recovery.rs`).
     Introduction,
+    /// The next announcement of this node's new address (`gossip/own_address.rs`).
+    Move,
     Stream(StreamId),
     /// The next step of the work on a large full state (`gossip/steps.rs`).
     Step,
@@ -68,7 +70,7 @@ impl Timer {
             Self::ProbeRepeat | Self::Inquiry(_) | Self::Observation(_) | Self::Sites => Reason::Ack,
             Self::Suspicion(_) | Self::Verdict(_) | Self::Pause(_) | Self::Claimants => Reason::Suspicion,
             Self::GossipTick | Self::UrgentGossip | Self::Reports | Self::StateGossip(_) => Reason::Gossip,
-            Self::Introduction => Reason::Gossip,
+            Self::Introduction | Self::Move => Reason::Gossip,
             Self::PushPull | Self::SurgeDigest | Self::SurgePull | Self::Step => Reason::PushPull,
             Self::Stream(_) => Reason::Stream,
             Self::Command(_) | Self::JoinAgain(_) | Self::JoinRetry(_) => Reason::Command,

@@ -190,6 +190,12 @@ impl<M: Machine + Debug> Testbed<M> {
         self.medium.set_addr(at, addr);
     }
 
+    /// Changes the address of a host whose machine keeps running.
+    pub(crate) fn move_host(&mut self, at: NodeIndex, addr: Address) {
+        self.medium.set_addr(at, addr);
+        self.medium.add_route(at);
+    }
+
     /// Kills the process of a host. Its operating system resets the open streams and refuses new ones.
     pub fn kill(&mut self, at: NodeIndex) {
         self.hosts[at].kill();

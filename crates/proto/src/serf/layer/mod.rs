@@ -17,6 +17,7 @@ mod trust;
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use core::mem;
 use core::time::Duration;
 
 use crate::serf::command::{Failure, Outcome};
@@ -92,6 +93,7 @@ pub(crate) struct Layer {
     verified_events: VerifiedEvents,
     /// The name that this node had with its disk, until the cluster has been told to remove it.
     former_name: Option<Name>,
+    is_pinging_former_name: bool,
 }
 
 impl Layer {
@@ -131,6 +133,7 @@ impl Layer {
             persistence: Persistence::default(),
             replica,
             former_name,
+            is_pinging_former_name: false,
             requests: Requests::default(),
             verified_events: VerifiedEvents::default(),
             cx,
@@ -350,15 +353,25 @@ impl Layer {
         self.joins.cancel(&mut self.cx);
     }
 
-    /// Begins the leave of this node. Returns its leave intent for the other members.
-    pub(crate) fn begin_leave(&mut self) -> Vec<u8> {
+    /// Follows the gossip layer to a new address of this node.
+    pub(crate) fn moved(&mut self, local: &swim::Member) {
+        self.cx.set_address(local.addr.clone());
+        self.persistence.record_own_address(&self.cx);
+        self.announce(&local.meta);
+        self.gossip_own_state();
+    }
+
+    /// Gossips the state of this node again, for peers that have dropped it or never had it.
+    pub(crate) fn gossip_own_state(&mut self) {
+        self.replica.joined(&mut self.cx);
+    }
+
+    /// Begins the leave of this node.
+    pub(crate) fn begin_leave(&mut self) {
         self.cx.set_state(NodeState::Leaving);
         self.recovery.cancel_rejoin();
         self.persistence.record_leave(&self.members);
         self.hand_over(None);
-
-        let me = self.cx.name().clone();
-        self.declare_leave(&LeaveRequest { name: me, prune: false })
     }
 
     /// Applies a new leave intent on this node. Returns the message for the other members.
@@ -377,21 +390,33 @@ impl Layer {
         self.declare_leave(request)
     }
 
-    /// Removes the member that this node was before it got another name. A running one at another address is the
-    /// original of a cloned disk.
-    pub(crate) fn remove_former_self(&mut self) {
-        let Some(name) = &self.former_name else { return };
-        let is_running = self
-            .members
-            .table()
-            .get(name.as_bytes())
-            .is_some_and(|record| record.status().is_present() && !self.cx.is_our_address(record.addr()));
-        let Some(merged_at) = self.recovery.first_state().merged_at() else { return };
+    /// Removes the member that this node was before it got another name. While that member is listed at another address,
+    /// it is returned as the target of a ping instead.
+    pub(crate) fn remove_former_self(&mut self) -> Option<Peer> {
+        let name = self.former_name.as_ref()?;
+        let merged_at = self.recovery.first_state().merged_at()?;
         if self.cx.now().since(merged_at) > FORMER_NAME_TIME || name == self.cx.name() {
             self.former_name = None;
-        } else if !is_running {
-            let intent = self.declare_leave(&LeaveRequest { name: name.clone(), prune: true });
-            self.cx.broadcast(QueueKind::OwnIntent, &intent, None, Origin::UNKNOWN);
+            return None;
+        }
+
+        if let Some(record) = self.members.table().get(name.as_bytes())
+            && record.status().is_present()
+            && !self.cx.is_our_address(record.addr())
+        {
+            return (!mem::replace(&mut self.is_pinging_former_name, true)).then(|| record.to_peer());
+        }
+
+        let intent = self.declare_leave(&LeaveRequest { name: name.clone(), prune: true });
+        self.cx.broadcast(QueueKind::OwnIntent, &intent, None, Origin::UNKNOWN);
+        self.former_name = None;
+        None
+    }
+
+    /// A former name that answers belongs to the original of a cloned disk, so its later failure must stay visible.
+    pub(crate) fn former_name_ping_ended(&mut self, outcome: &swim::Outcome) {
+        self.is_pinging_former_name = false;
+        if let swim::Outcome::Pong(_) = outcome {
             self.former_name = None;
         }
     }

@@ -87,6 +87,7 @@ pub struct Node {
     layer: Box<Layer>,
     tasks: Tasks,
     leave: PendingLeave,
+    has_withheld_state: bool,
 }
 
 impl Node {
@@ -145,7 +146,13 @@ impl Node {
         layer.follow_roster();
         layer.advance_wait();
 
-        let mut node = Self { gossip, layer, tasks: Tasks::default(), leave: PendingLeave::default() };
+        let mut node = Self {
+            gossip,
+            layer,
+            tasks: Tasks::default(),
+            leave: PendingLeave::default(),
+            has_withheld_state: false,
+        };
         node.begin_rejoin_round();
         node.layer.request_due_write();
         if resumed.is_some() {
@@ -457,6 +464,20 @@ impl Node {
         self.layer.finish();
     }
 
+    /// Advertises another address, and tells the members. Returns false if the node is leaving, or if its policies reject
+    /// the address.
+    #[doc(hidden)]
+    pub fn move_to(&mut self, now: Instant, address: swim::Address) -> bool {
+        self.cx_mut().set_now(now);
+        let has_moved =
+            self.cx().is_alive() && self.gossip.move_to(&mut Cx::new(now, &mut *self.layer, None), address);
+        if has_moved {
+            self.layer.moved(self.gossip.local());
+            self.after_input();
+        }
+        has_moved
+    }
+
     fn cx(&self) -> &Context {
         self.layer.context()
     }
@@ -603,7 +624,15 @@ impl Node {
             NodeState::Alive => {
                 self.leave.add_command(id);
                 self.leave.begin(self.layer.context());
-                let intent = self.layer.begin_leave();
+                self.layer.begin_leave();
+                if self.gossip.is_name_taken() {
+                    let text = format_args!("not announcing the leave, because another member has this name");
+                    self.cx_mut().log(Severity::Warn, text);
+                    return self.leave.end_intent();
+                }
+
+                let intent =
+                    self.layer.declare_leave(&LeaveRequest { name: self.name().clone(), prune: false });
                 if self.table().has_alive_peers(self.name()) && self.fits_in_datagram(&intent) {
                     self.start_broadcast(Task::LeaveIntent, &intent);
                 } else {
@@ -789,6 +818,7 @@ impl Node {
             (Task::PingContact(callee), Pong(_)) => self.layer.contact_answered(callee),
             (Task::Stream(stream), outcome) => self.layer.stream_ended(&stream, outcome),
             (Task::PingWinner, outcome) => self.layer.winner_ping_ended(&outcome),
+            (Task::PingFormerName, outcome) => self.layer.former_name_ping_ended(&outcome),
             (Task::GossipLeave, outcome) => {
                 if let Failed(err) = outcome {
                     let text = format_args!("timeout waiting for leave broadcast: {err}");
@@ -839,9 +869,18 @@ impl Node {
         for datagram in self.cx_mut().take_datagrams() {
             self.gossip.send_user(&datagram.to, &datagram.message);
         }
-        for change in self.cx_mut().take_state_gossip() {
-            self.gossip.gossip_state(now, change.readers, change.subject, &change.message);
+
+        // The state of a duplicate would replace that of the member with its name.
+        let is_name_taken = self.gossip.is_name_taken();
+        if mem::replace(&mut self.has_withheld_state, is_name_taken) && !is_name_taken {
+            self.layer.gossip_own_state();
         }
+        for change in self.cx_mut().take_state_gossip() {
+            if !is_name_taken {
+                self.gossip.gossip_state(now, change.readers, change.subject, &change.message);
+            }
+        }
+
         while let Some((message, stream)) = self.cx_mut().streams.open_next() {
             let id = self.tasks.insert(Task::Stream(stream), None);
             self.gossip.send_bulk(now, id, message.to, &message.bytes);
@@ -865,7 +904,9 @@ impl Node {
         }
         self.layer.restore_members(&mut self.gossip);
         self.call_contacts();
-        self.layer.remove_former_self();
+        if let Some(former) = self.layer.remove_former_self() {
+            self.start_bare_ping(Task::PingFormerName, former);
+        }
         self.layer.follow_roster();
         for peer in self.layer.take_roster_recipients() {
             self.start_push_pull(Task::Fetch, vec![peer]);

@@ -25,6 +25,8 @@ pub(crate) enum Task {
     Fetch,
     /// A ping to the node that has won the vote on this node's name.
     PingWinner,
+    /// A ping to the member with the name that this node had before.
+    PingFormerName,
     /// The broadcast of this node's leave intent.
     LeaveIntent,
     /// The leave message of this node in the gossip layer.

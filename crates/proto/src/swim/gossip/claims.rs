@@ -57,6 +57,11 @@ impl Gossip {
             return self.apply_suspect(cx, accusation);
         }
 
+        // This is how a peer invites a second address to take over a name.
+        if accusation.node == self.env.config().name.as_bytes() {
+            self.own_address.record_listed_elsewhere(false);
+        }
+
         let own = self.view.local().incarnation;
         let has_missed_refutation = accusation.incarnation < own;
         self.apply_dead(cx, accusation, evidence);
@@ -82,6 +87,17 @@ impl Gossip {
     }
 
     pub(super) fn apply_alive(&mut self, cx: &mut Cx<'_>, claim: &Claim<'_>) -> Merged {
+        if claim.name == self.env.config().name.as_bytes() {
+            let address = claim.addr();
+            if self.own_address.is_former(&address) {
+                return Merged::Completely;
+            }
+            // A claim on a stream may come from this node itself.
+            if cx.connected_host.is_none() && address.same_socket(&self.view.local().addr) {
+                self.own_address.record_listed_here();
+            }
+        }
+
         let before = self.view.members().get(claim.name).map(|member| member.state);
         match self.view.apply_alive(&mut self.env, cx, claim) {
             AliveOutcome::Ignored => {}

@@ -54,7 +54,7 @@ impl Gossip {
     }
 
     fn leave(&mut self, cx: &mut Cx<'_>, id: CommandId, timeout: Duration) {
-        if self.view.has_left() {
+        if self.view.has_left() || self.is_name_taken() {
             return self.env.finish_command(id, Outcome::Ok);
         }
         match self.view.leave(&mut self.env, cx) {

@@ -196,6 +196,14 @@ impl Gossip {
             return;
         }
 
+        if !ping.node.is_empty() {
+            self.own_address.record_reached();
+        }
+        // Only the probes of members have a time.
+        if probe_time != Instant::ZERO {
+            self.own_address.record_listed_here();
+        }
+
         self.env.follow_probe_time(probe_time);
         self.view.restrict_codecs(cx.trusted_source(&ping.source).node, from, ping.codecs);
         if let Some(sender) = self.responder.answer_ping(&mut self.env, cx, self.view.members(), from, ping) {
@@ -258,6 +266,7 @@ impl Gossip {
     }
 
     fn receive_probe_ack(&mut self, cx: &mut Cx<'_>, from: &Address, ack: &Ack<'_>, target: Slot) {
+        self.own_address.record_reached();
         if !cx.may_claim_for(self.view.members()[target].name.as_bytes()) {
             self.prober.record_relayed_ack(from);
             return self.record_answer(cx);

@@ -34,6 +34,16 @@ pub(super) enum Sender {
     Server(Request),
 }
 
+impl Sender {
+    /// The address of the peer. The temporary port of a client is replaced with 0.
+    fn contact(&self) -> Address {
+        match self {
+            Self::Client { from, .. } => Address { port: 0, ..from.clone() },
+            Self::Server(request) => request.peer.addr.clone(),
+        }
+    }
+}
+
 /// The merge of one state.
 #[derive(Debug)]
 pub(super) struct Merge {
@@ -95,6 +105,7 @@ impl Gossip {
             state.join = request.purpose != Purpose::Sync;
         }
 
+        let is_reply = matches!(merge.sender, Sender::Server(_));
         merge.next = match merge.next {
             Step::BuildReply => {
                 let codecs = codecs_for_reply(self.env.config(), state.codecs);
@@ -113,7 +124,7 @@ impl Gossip {
                 Step::Claims(0)
             }
             Step::Claims(offset) => {
-                let next = self.apply_claims(cx, &state, offset, &mut merge.merged);
+                let next = self.apply_claims(cx, &state, offset, is_reply, &mut merge.merged);
                 if push_pull::has_joined_larger_cluster(merge.known_before, self.view.members()) {
                     // The members of the joined cluster list each other already, so broadcasts about them are not
                     // urgent.
@@ -122,8 +133,11 @@ impl Gossip {
                 next
             }
             Step::Finish => {
+                // The doctor sends an empty state, and a join list may include this node itself.
+                if state.node_count() > 0 && self.view.members().known() > 1 {
+                    self.own_address.record_contact(&self.env, merge.sender.contact());
+                }
                 self.announce_return(cx, merge.incarnation_before);
-                let is_reply = matches!(merge.sender, Sender::Server(_));
                 let initiator = if is_reply { Initiator::Local } else { Initiator::Peer };
                 push_pull::finish_merge(&mut self.env, cx, &state, initiator);
                 self.end_merge(cx, merge.sender, merge.reply, state.codecs, Ok(merge.merged));
@@ -138,6 +152,7 @@ impl Gossip {
         cx: &mut Cx<'_>,
         state: &PushPull<'_>,
         mut offset: usize,
+        is_reply: bool,
         merged: &mut Merged,
     ) -> Step {
         let changes =
@@ -146,6 +161,12 @@ impl Gossip {
 
         for _ in 0..CLAIMS_PER_STEP {
             let Some(node) = state.next_node(&mut offset) else { return Step::Finish };
+            if is_reply
+                && node.name == self.env.config().name.as_bytes()
+                && let Some(claim) = record_claim(self.env.config(), &node)
+            {
+                self.read_own_record(&claim, state.join);
+            }
             if self.apply_record(cx, &node) == Merged::AwaitingRefutation {
                 *merged = Merged::AwaitingRefutation;
             }

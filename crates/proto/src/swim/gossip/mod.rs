@@ -8,6 +8,7 @@ mod commands;
 mod datagrams;
 mod detection;
 mod merges;
+mod own_address;
 mod reachability;
 mod restarts;
 mod sites;
@@ -46,6 +47,7 @@ use crate::swim::machine::{Input, Output};
 use crate::swim::member::Member;
 use crate::swim::members::table::Members;
 use crate::swim::members::view::View;
+use crate::swim::own_address::OwnAddress;
 use crate::swim::pauses::Pauses;
 use crate::swim::pending::PendingCommands;
 use crate::swim::quota::Quota;
@@ -107,6 +109,7 @@ pub struct Gossip {
     /// Limits the tests of all sites that one silent site causes.
     site_sweeps: Quota,
     pauses: Pauses,
+    own_address: OwnAddress,
     reports: SelectiveGossip,
     /// One for each of the [`Readers`].
     state_gossip: [SelectiveGossip; 2],
@@ -175,6 +178,7 @@ impl Gossip {
             site_warnings: TimeMap::default(),
             site_sweeps: Quota::new(1),
             pauses: Pauses::default(),
+            own_address: OwnAddress::default(),
             reports: SelectiveGossip::new(Timer::Reports, Order::NewestFirst),
             state_gossip: [Readers::OfState, Readers::OfParts]
                 .map(|readers| SelectiveGossip::new(Timer::StateGossip(readers), Order::OldestFirst)),
@@ -293,6 +297,7 @@ impl Gossip {
                 let claims = self.recovery.introduce(cx, &self.view);
                 self.send_all(cx, claims);
             }
+            Timer::Move => self.announce_move(),
             Timer::Stream(id) if self.streams.has_unhandled_message(id) => self.finish_jobs(cx),
             Timer::Stream(id) => {
                 if let Some(ended) = self.streams.time_out(&mut self.env, id) {

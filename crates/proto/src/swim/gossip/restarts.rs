@@ -9,7 +9,7 @@ use crate::swim::delegate::Claim;
 use crate::swim::finding::Evidence;
 use crate::swim::member::{Member, Slot, State};
 use crate::swim::members::table::RingDirection;
-use crate::swim::message::{Broadcast, Outgoing, Piggyback, Verdict, encode_alive};
+use crate::swim::message::{Broadcast, Outgoing, Piggyback, Verdict, alive_claim, encode_alive};
 use crate::swim::time::Instant;
 use crate::wire::swim::{Accusation, Alive};
 
@@ -116,7 +116,8 @@ impl Gossip {
         let Some(slot) = self.view.members().find(alive.node) else { return };
         let member = &self.view.members()[slot];
         let is_current = member.state == State::Alive && member.incarnation == alive.incarnation;
-        if slot == self.view.me() || !is_current || self.verdicts.contains(slot) {
+        let is_duplicate = member.addr != alive_claim(self.env.config(), alive).addr();
+        if slot == self.view.me() || !is_current || is_duplicate || self.verdicts.contains(slot) {
             return;
         }
 

@@ -125,7 +125,7 @@ impl Gossip {
         if request.purpose != Purpose::Sync && !request.peer.addr.same_socket(&self.view.local().addr) {
             self.surge.record_seed(self.env.now(), &request.peer.addr);
         }
-        if !self.surge.is_running(self.env.now()) {
+        if !self.surge.is_running(self.env.now()) || self.is_name_taken() {
             return;
         }
 

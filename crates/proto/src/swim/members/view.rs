@@ -183,9 +183,10 @@ impl View {
     // The local node.
 
     /// Declares the local node alive with a new incarnation: at the start, and after a change of its meta
-    /// data. Returns the reason as an error if the node's own policy rejects the claim.
+    /// data or its address. Returns the reason as an error if the node's own policy rejects the claim.
     pub(crate) fn announce(&mut self, env: &mut Env, cx: &mut Cx<'_>) -> Result<Update, String> {
-        let identity = Identity { meta: env.config().meta[..].into(), ..Identity::clone(self.local()) };
+        let (addr, meta) = (env.config().advertise.clone(), env.config().meta[..].into());
+        let identity = Identity { addr, meta, ..Identity::clone(self.local()) };
         let claim = Claim::alive(&identity, self.local().incarnation.saturating_add(1));
 
         let reason = match cx.delegate.accept_alive(&claim) {
@@ -391,7 +392,7 @@ impl View {
         let member = &self.members[slot];
         if was_gone {
             cx.notify(Notification::Joined(member));
-        } else if has_new_meta {
+        } else if has_new_meta || has_moved {
             cx.notify(Notification::Updated(member));
         }
 

@@ -1,5 +1,6 @@
 //! Replicated state and requests in whole clusters. All times are simulated.
 
+mod addresses;
 mod bad_input;
 mod catching_up;
 mod clocks;
