@@ -1,6 +1,6 @@
 //! The configuration of an agent: the result of the evaluation.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use serfdom_discovery::check::Check;
@@ -8,6 +8,7 @@ use serfdom_discovery::definition::Definition;
 use serfdom_discovery::locality::Locality;
 use serfdom_templates::Template;
 
+use crate::address::host_of;
 use crate::certificate::Certificate;
 use crate::handlers::EventHandlers;
 use crate::profile::Profile;
@@ -81,6 +82,16 @@ pub struct Config {
     /// The values of all keys with their sources, for `-check-config` and for the comparison of a reload.
     #[debug(skip)]
     pub(crate) values: Values,
+}
+
+impl Config {
+    /// Whether the bound address was taken from `interface`, so that it should change with that interface's address.
+    #[doc(hidden)]
+    pub fn follows_interface(&self) -> bool {
+        let host = host_of(&self.settings.bind).trim_matches(['[', ']']);
+        let is_wildcard = host.is_empty() || host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+        is_wildcard && !self.settings.interface.is_empty()
+    }
 }
 
 /// The address of the RPC listener.

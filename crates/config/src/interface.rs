@@ -10,7 +10,7 @@ use serfdom_support::text::os_error;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interface {
     pub name: String,
-    /// The addresses, in the order of the system.
+    /// The addresses, in the order of the system, except that those which expire come last.
     pub addresses: Vec<IpAddr>,
     /// The index, if the interface has an address.
     pub index: Option<u32>,
@@ -40,7 +40,10 @@ pub fn find(name: &str) -> Result<Interface, InterfaceError> {
     if entries.is_empty() && (name.contains(['/', '.']) || !Path::new("/sys/class/net").join(name).exists()) {
         return Err(InterfaceError::Unknown);
     }
-    let addresses = entries.iter().map(if_addrs::Interface::ip).collect();
+    let expiring = serfdom::transport::advertise::expiring_addresses();
+    let (mut addresses, mut last): (Vec<_>, Vec<_>) =
+        entries.iter().map(if_addrs::Interface::ip).partition(|ip| !expiring.contains(ip));
+    addresses.append(&mut last);
     Ok(Interface { name: name.to_owned(), addresses, index: entries.iter().find_map(|entry| entry.index) })
 }
 

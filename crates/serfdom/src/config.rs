@@ -44,7 +44,7 @@ pub struct Config {
     /// on IPv4 and IPv6. Default: `0.0.0.0:7946`.
     pub bind: SocketAddr,
     /// The IP address that peers use to reach this node. Defaults to the bound address or, if that is a
-    /// wildcard, to the first private address of this host. It should stay the same across restarts.
+    /// wildcard, to a private address of this host. The node then [follows](crate::transport::advertise) the host's address.
     pub advertise: Option<IpAddr>,
     /// The port that peers use to reach this node. Defaults to the bound port.
     pub advertise_port: Option<u16>,
@@ -88,6 +88,12 @@ pub struct Config {
     pub metrics: Option<MetricsObserver>,
     /// Called for each change of a member. None by default.
     pub transitions: Option<TransitionObserver>,
+    /// For the agent: the address that its previous process had chosen, to keep if the host still has it.
+    #[doc(hidden)]
+    pub former_address: Option<IpAddr>,
+    /// For the agent: whether it has found the former owner of the data directory running.
+    #[doc(hidden)]
+    pub has_running_original: bool,
     /// The settings of the protocol. Write `config.tags` for `config.serf.tags`.
     #[deref]
     #[deref_mut]
@@ -110,7 +116,7 @@ pub struct MembershipConfig {
     /// on IPv4 and IPv6. Default: `0.0.0.0:7946`.
     pub bind: SocketAddr,
     /// The IP address that peers use to reach this member. Defaults to the bound address or, if that is a
-    /// wildcard, to the first private address of this host. It should stay the same across restarts.
+    /// wildcard, to a private address of this host. The node then [follows](crate::transport::advertise) the host's address.
     pub advertise: Option<IpAddr>,
     /// The port that peers use to reach this member. Defaults to the bound port.
     pub advertise_port: Option<u16>,
@@ -223,6 +229,8 @@ impl Config {
             disable_remote_maintenance: false,
             metrics: None,
             transitions: None,
+            former_address: None,
+            has_running_original: false,
             serf: serf::Config::new(gossip),
             _non_exhaustive: NonExhaustive,
         }

@@ -157,6 +157,7 @@ pub mod services {
 #[cfg(feature = "services")]
 pub mod internal {
     pub use crate::node::serf::calls::split;
+    pub use crate::node::serf::files::former_name;
     pub use crate::node::serf::services::finder::apply_update;
     pub use crate::node::serf::services::watch::WatchWriter;
     #[cfg(feature = "trust")]

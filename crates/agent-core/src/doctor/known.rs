@@ -68,6 +68,7 @@ pub(super) fn of_node(serf: &Serf, telemetry: &Telemetry, observations: &Observa
     let stats = serf.stats();
     let mut faults: Vec<Fault> = telemetry.incidents(&stats).into_iter().map(fault_of).collect();
     faults.retain(|fault| stats.gauges.disputed_names > 0 || !matches!(fault, Fault::NameClaimed { .. }));
+    faults.extend(serf.lost_address().map(|ip| Fault::AddressGone { ip }));
     if stats.gauges.cut_off {
         faults.push(Fault::CutOff { members: serf.silent_members().len() });
     }

@@ -2,6 +2,7 @@
 //! current keys and members. [`examine_without_agent`] uses a configuration, for an agent that does not start.
 
 pub(crate) mod known;
+pub mod original;
 mod probe;
 mod sites;
 mod sources;
@@ -117,10 +118,14 @@ pub(crate) async fn examine(
 
     let mut doctor =
         Doctor { failed, lost: sites.lost_members, serf: Some(serf.clone()), ..configured.clone() };
-    doctor.prober.bind.set_port(serf.local_addr().port());
+    doctor.prober.bind = serf.local_addr();
     doctor.prober.gossip.keys = serf.keys().local();
     doctor.set_members(live);
-    let mut report = doctor.examine(address).await;
+    // Without an address every probe fails, and would blame a healthy peer.
+    let mut report = match serf.lost_address() {
+        Some(_) => DoctorResponse { examined: 0, findings: Vec::new(), skipped: 0 },
+        None => doctor.examine(address).await,
+    };
     let mut faults = known::of_node(serf, telemetry, &observations);
     // Any fault of a peer explains it better.
     if serf.stats().gauges.awaits_state

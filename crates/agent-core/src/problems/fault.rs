@@ -181,6 +181,8 @@ faults! {
     LocalAdvertisesUnreachable { advertised: SocketAddr }: "wrong-advertise",
         "It cannot reach this node at the advertised address {advertised}.",
         "Correct -advertise on this node, or forward UDP and TCP from that address.";
+    AddressGone { ip: IpAddr }: "address-gone", "Its machine no longer has its address {ip}.",
+        "Give the machine that address again. Or restart the agent without an address in 'bind' and 'advertise', so that it follows the machine's address.";
     BehindNat: "wrong-advertise", "It cannot reach this node, which is behind NAT or in a container.",
         "Forward the gossip port for UDP and TCP, and set -advertise on this node to the external address.";
     BoundToLoopback { ip: IpAddr }: "wrong-advertise", "It cannot reach this node, which listens only on {ip}.",

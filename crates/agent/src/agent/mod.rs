@@ -1,6 +1,7 @@
 //! A running agent: it owns the node, the core, the tasks and the servers, and it starts and stops them in order.
 
 pub(crate) mod error;
+mod movable_sockets;
 pub(crate) mod restart;
 mod setup;
 pub(crate) mod starting;

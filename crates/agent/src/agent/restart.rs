@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::{OptionFuture, join_all};
@@ -42,6 +43,9 @@ const HANDLERS_WAIT: Duration = Duration::from_secs(20);
 #[derive(Deserialize, Serialize)]
 pub(crate) struct Handover {
     name: Vec<u8>,
+    /// The advertised address, which may differ from the one that a new agent would choose.
+    #[serde(default)]
+    pub(super) address: Option<IpAddr>,
     pub(super) local: serfdom_discovery::local::handover::HandedLocal,
     pub(super) history: history::HandedHistory,
     pub(super) handled_values: HandledValues,
@@ -156,7 +160,9 @@ impl Agent {
         self.tasks.templates.finish().await;
         self.drain().await;
 
-        let Self { config, node, core, servers, tasks, mut copies, .. } = self;
+        let Self { mut config, node, core, servers, tasks, mut copies, .. } = self;
+        // The sockets may have followed their interface.
+        config.node.bind.set_ip(node.serf.local_addr().ip());
         let Servers { rpc, http, consul, dns } = servers;
         let Tasks { handlers, collectors, discovery, .. } = tasks;
         let local = core.local().handover().await;
@@ -172,6 +178,7 @@ impl Agent {
         tokio::join!(handlers.finish(), collectors.finish(), self.history.flush());
         let handover = Handover {
             name: node.serf.name().as_bytes().to_vec(),
+            address: node.serf.advertise_addr().host.ip(),
             local,
             history: self.history.handover(),
             handled_values: handlers.handled_values(),

@@ -15,6 +15,7 @@ use serfdom::{Key, MetricsObserver, Serf};
 use serfdom_agent_core::core::local::error::NoRoomForDrain;
 use serfdom_agent_core::core::local::task::{RestoredTags, StartingNode};
 use serfdom_agent_core::core::{Core, Parts};
+use serfdom_agent_core::doctor::original::has_running_original;
 use serfdom_agent_core::history::History;
 use serfdom_agent_core::operations::peers;
 use serfdom_agent_core::telemetry;
@@ -94,6 +95,7 @@ impl Starting {
         let (mut local, mut history) = (None, None);
         if let Some(handover) = inheritance.handover {
             inherited.resumption = Some(handover.resumption[..].into());
+            config.node.former_address = handover.address;
             inherited.keys = handover.keys(&config);
             inherited.handled_values = handover.handled_values;
             (local, history) = (Some(handover.local), Some(handover.history));
@@ -105,6 +107,7 @@ impl Starting {
         }
         let kept = &mut copies.servers;
 
+        config.node.has_running_original = has_running_original(&config).await;
         prepare_files(&config)?;
         let tags = RestoredTags::read(&config)
             .map_err(|NoRoomForDrain { path, source }| StartError::Drain { path, source })?;
@@ -112,7 +115,7 @@ impl Starting {
             .map_err(|error| StartError::Exclusion { path: error.path, reason: error.reason.to_string() })?;
 
         // If several addresses are taken, the error names the gossip port, as in HashiCorp's agent.
-        let gossip = BoundTransport::of(&config.node)?;
+        let gossip = BoundTransport::of(&config)?;
         let rpc = BoundListener::bind(&config.rpc_addr, kept)?;
         if let Some(address) = rpc.tcp_address() {
             config.rpc_addr = RpcAddress::Tcp(address);

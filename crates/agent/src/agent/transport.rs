@@ -6,22 +6,39 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serfdom::StartError;
 use serfdom::runtime::Runtime;
 use serfdom::transport::{BindError, Sockets, Transport};
+use serfdom_config::Config;
 
-#[derive(Debug)]
+use super::movable_sockets::MovableSockets;
+
+#[derive(derive_more::Debug)]
 pub(super) struct BoundTransport {
     address: SocketAddr,
     transport: Arc<dyn Transport>,
     sockets: Mutex<Option<Sockets>>,
+    /// Present if the agent has taken the address from `interface`.
+    movable: Option<MovableSockets>,
+    #[debug(skip)]
+    runtime: Arc<dyn Runtime>,
 }
 
 impl BoundTransport {
-    pub(super) fn of(node: &serfdom::Config) -> Result<Self, StartError> {
+    pub(super) fn of(config: &Config) -> Result<Self, StartError> {
+        let node = &config.node;
         let runtime = serfdom::runtime::current()?;
-        let sockets = node.transport.bind(node.bind, &runtime)?;
+        let mut sockets = node.transport.bind(node.bind, &runtime)?;
+
+        // A transport with a handshake keeps connections, which cannot move.
+        let mut movable = None;
+        if config.follows_interface() && !node.transport.has_handshake() {
+            let (handle, shared) = MovableSockets::new(sockets);
+            (movable, sockets) = (Some(handle), shared);
+        }
         Ok(Self {
             address: sockets.local,
             transport: node.transport.clone(),
             sockets: Mutex::new(Some(sockets)),
+            movable,
+            runtime,
         })
     }
 
@@ -38,6 +55,17 @@ impl Transport for BoundTransport {
             Some(sockets) => Ok(sockets),
             None => self.transport.bind(addr, runtime),
         }
+    }
+
+    fn follows_interface(&self) -> bool {
+        self.movable.is_some()
+    }
+
+    fn rebind(&self, addr: SocketAddr) -> Result<(), BindError> {
+        if let Some(movable) = &self.movable {
+            movable.replace(self.transport.bind(addr, &self.runtime)?);
+        }
+        Ok(())
     }
 
     fn verifies_names(&self) -> bool {

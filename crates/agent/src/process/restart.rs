@@ -92,7 +92,8 @@ impl Successor {
         }
 
         let keys = (core.members().len() > 1).then(|| core.node().keys().local());
-        let report = successor::check(&self.program, &self.place, keys.as_deref()).await?;
+        let place = self.place.with_addresses_of(core.node());
+        let report = successor::check(&self.program, &place, keys.as_deref()).await?;
 
         // Only the new program decides whether the configuration is valid.
         let sources = self.sources.clone();

@@ -10,8 +10,8 @@ use std::{fs, io};
 
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
-use serfdom::Key;
 use serfdom::transport::advertise;
+use serfdom::{Key, Serf};
 use serfdom_agent_core::core::data_dir::check_data_dir;
 use serfdom_config as config;
 use serfdom_config::{Config, HostNames, RpcAddress, Sources};
@@ -59,6 +59,8 @@ pub(super) struct Place {
     bind: Option<SocketAddr>,
     /// With a wildcard in `bind`, it depends on the interfaces of the moment.
     advertise: Option<SocketAddr>,
+    /// Whether the agent chooses `advertise` itself, and keeps the choice of its predecessor.
+    inherits_address: bool,
     label: Vec<u8>,
     key_hashes: Vec<Vec<u8>>,
     has_keyring_file: bool,
@@ -77,11 +79,17 @@ impl Place {
             RpcAddress::Tcp(address) => (Some(*address), None),
             RpcAddress::Unix(path) => (None, Some(path.clone())),
         };
-        let chosen = advertise::choose(node.advertise, node.advertise_port, node.bind, advertise::interfaces);
+        let chosen = advertise::choose(
+            node.advertise,
+            node.advertise_port,
+            node.bind,
+            advertise::preferred_interfaces,
+        );
         Self {
             name: gossip.name.as_bytes().to_vec(),
             bind: Some(node.bind),
             advertise: chosen.ok().and_then(|address| address.socket_addr()),
+            inherits_address: node.advertise.is_none() && node.bind.ip().is_unspecified(),
             label: gossip.label.clone(),
             key_hashes: hashes(&gossip.keys),
             has_keyring_file: !config.settings.keyring_file.is_empty(),
@@ -93,11 +101,27 @@ impl Place {
         }
     }
 
+    /// This place with the addresses that the node has now.
+    pub(super) fn with_addresses_of(&self, serf: &Serf) -> Self {
+        let with_ip = |address: Option<SocketAddr>, ip| Some(SocketAddr::new(ip?, address?.port()));
+        Self {
+            bind: with_ip(self.bind, Some(serf.local_addr().ip())),
+            advertise: with_ip(self.advertise, serf.advertise_addr().host.ip()),
+            ..self.clone()
+        }
+    }
+
+    fn has_address_of(&self, next: &Self) -> bool {
+        let port = |place: &Self| place.advertise.map(|address| address.port());
+        let is_inherited = self.inherits_address && next.inherits_address && port(self) == port(next);
+        self.bind == next.bind && (is_inherited || self.advertise == next.advertise)
+    }
+
     /// Checks that an agent at `next` continues this one. `keys` are those of the running node, if it has peers.
     fn admit(&self, next: &Self, keys: Option<&[Key]>) -> Result<(), Objection> {
         let changes = [
             ("node name", self.name != next.name),
-            ("gossip address", (self.bind, self.advertise) != (next.bind, next.advertise)),
+            ("gossip address", !self.has_address_of(next)),
             ("label", self.label != next.label),
         ];
         if let Some((what, _)) = changes.into_iter().find(|(_, has_changed)| *has_changed) {

@@ -1,7 +1,7 @@
 //! The task of a driver.
 //!
 //! It follows the loop in [`serfdom_proto::swim::machine`]: wait, feed, drain. It sleeps until input arrives
-//! or the machine's deadline is reached. It has no interval of its own.
+//! or the machine's deadline is reached. Only the watch of the host's address adds a deadline, for a node without peers.
 //!
 //! Each iteration checks all sources in a fixed order, each up to a limit: requests of the program, streams,
 //! datagrams, the deadline. So a flood of packets delays neither a leave nor a probe, and many requests do
@@ -19,6 +19,7 @@ use serfdom_proto::swim::{CommandId, Input, Instant, Machine, Name, Output, Reas
 use serfdom_proto::vec_map::VecMap;
 
 use crate::clock::Clock;
+use crate::driver::address_watch::{AddressWatch, Reachability};
 use crate::driver::alarm::Alarm;
 use crate::driver::datagrams::{DatagramSocket, Received};
 use crate::driver::diagnostics::Diagnostics;
@@ -47,6 +48,7 @@ const CATCH_UP_BURSTS: usize = 64;
 pub(super) struct EventLoop<H: EventHandler> {
     streams: Streams,
     datagrams: DatagramSocket,
+    address_watch: Option<AddressWatch>,
     alarm: Alarm,
     clock: Clock,
     deadline: Option<Deadline>,
@@ -90,6 +92,7 @@ impl<H: EventHandler> EventLoop<H> {
         Self {
             streams: Streams::new(runtime.clone(), sockets.listener, sockets.dialer, node.clone()),
             datagrams: DatagramSocket::new(sockets.datagrams, clock.clone()),
+            address_watch: None,
             alarm: Alarm::new(runtime.clone()),
             deadline: None,
             woke_at: clock.now(),
@@ -102,6 +105,10 @@ impl<H: EventHandler> EventLoop<H> {
             machine,
             requests,
         }
+    }
+
+    pub(super) fn watch_address(&mut self, watch: Option<AddressWatch>) {
+        self.address_watch = watch;
     }
 
     /// Handles the output that the machine has produced at its creation.
@@ -147,6 +154,7 @@ impl<H: EventHandler> EventLoop<H> {
 
         let now = self.clock.now();
         self.record_wake(now);
+        self.check_address(now);
         let is_late = self.deadline.is_some_and(|deadline| deadline.at + LATE <= now);
         let bursts = if is_late { CATCH_UP_BURSTS } else { 1 };
 
@@ -182,6 +190,17 @@ impl<H: EventHandler> EventLoop<H> {
             return Poll::Ready(());
         }
         self.datagrams.poll_ready(cx)
+    }
+
+    /// The machine is locked only to read and to move, because the check makes system calls and writes the log.
+    fn check_address(&mut self, now: Instant) {
+        let Some(watch) = self.address_watch.as_mut().filter(|watch| watch.is_due(now)) else { return };
+        let Some(peers) = self.machine.read(|machine| H::gossip(machine).map(Reachability::of)) else {
+            return;
+        };
+
+        let machine = &self.machine;
+        watch.check(now, &peers, &mut |address| machine.change(|machine| H::move_to(machine, now, address)));
     }
 
     fn record_wake(&mut self, now: Instant) {
@@ -306,7 +325,9 @@ impl<H: EventHandler> EventLoop<H> {
                 }
                 Output::Timeout(at, reason) => {
                     self.deadline = at.map(|at| Deadline { at, reason });
-                    let next_wake = [at, self.datagrams.paused_until()].into_iter().flatten().min();
+                    let address_check = self.address_watch.as_ref().and_then(AddressWatch::deadline);
+                    let next_wake =
+                        [at, self.datagrams.paused_until(), address_check].into_iter().flatten().min();
                     self.alarm.set(next_wake);
                     return;
                 }

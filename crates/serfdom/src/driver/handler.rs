@@ -1,6 +1,6 @@
 //! The interface through which the driver passes the events of a machine to the layer above.
 
-use serfdom_proto::swim::{CommandId, Machine, Notice};
+use serfdom_proto::swim::{Address, CommandId, Gossip, Instant, Machine, Notice};
 
 use crate::driver::diagnostics::DriverStats;
 
@@ -14,6 +14,16 @@ pub(crate) trait EventHandler: Sized + Send + 'static {
     type Error: Send + 'static;
 
     fn on_event(&mut self, event: <Self::Machine as Machine>::Event) -> Effect<Self>;
+
+    /// The gossip layer of the machine, if it has one.
+    fn gossip(_machine: &Self::Machine) -> Option<&Gossip> {
+        None
+    }
+
+    /// Gives the machine a new address. Returns false if the machine rejects it.
+    fn move_to(_machine: &mut Self::Machine, _now: Instant, _address: Address) -> bool {
+        false
+    }
 
     /// Called before the inputs of every iteration of the event loop.
     fn before_turn(&mut self, _machine: &mut Self::Machine) {}

@@ -4,6 +4,7 @@
 //! only takes this lock to read. Everything that changes the state is a request, which the task runs in its
 //! next iteration. So a program can send requests from callbacks, and while it holds locks of its own.
 
+pub(crate) mod address_watch;
 mod alarm;
 mod datagrams;
 pub(crate) mod diagnostics;
@@ -20,6 +21,7 @@ use std::sync::{Arc, mpsc};
 
 use serfdom_proto::swim::Name;
 
+use crate::driver::address_watch::AddressWatch;
 use crate::driver::diagnostics::DriverStats;
 use crate::driver::event_loop::EventLoop;
 use crate::driver::handler::{EventHandler, Subscription};
@@ -44,6 +46,7 @@ impl<H: EventHandler> Driver<H> {
         handler: H,
         queue: RequestQueue<H>,
         sockets: Sockets,
+        address_watch: Option<AddressWatch>,
         runtime: &Arc<dyn Runtime>,
         node: &Name,
     ) -> Self {
@@ -52,6 +55,7 @@ impl<H: EventHandler> Driver<H> {
         let machine = Arc::new(SharedMachine::new(machine));
 
         let mut event_loop = EventLoop::new(machine.clone(), handler, queue, added, sockets, runtime, node);
+        event_loop.watch_address(address_watch);
         // The first subscriber gets the first events. Later subscribers must not get them.
         event_loop.handle_first_output();
         runtime.spawn(Box::pin(event_loop.run()));

@@ -180,6 +180,7 @@ impl Node {
             EchoHandler { events },
             RequestQueue::new(),
             sockets,
+            None,
             &runtime,
             &"echo".into(),
         );

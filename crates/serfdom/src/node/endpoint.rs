@@ -1,7 +1,7 @@
 //! The place of a node in the network, and the step of its start that binds the sockets.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,8 @@ use serfdom_proto::swim::{self, Address, Name};
 
 use crate::clock::Clock;
 use crate::config::MembershipConfig;
+use crate::driver::address_watch::{AddressWatch, Addresses, Choice};
+use crate::mutex::Mutex;
 use crate::node::error::StartError;
 use crate::node::join::JoinTargets;
 use crate::resolve::{Lookups, Resolver};
@@ -24,8 +26,7 @@ const PAUSE_TOLERANCE: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(super) struct Endpoint {
     name: Name,
-    local_addr: SocketAddr,
-    advertise: Address,
+    addresses: Arc<Mutex<Addresses>>,
     runtime: Arc<dyn Runtime>,
     resolver: Arc<dyn Resolver>,
 }
@@ -34,14 +35,15 @@ pub(super) struct Endpoint {
 pub(super) struct Binding {
     pub(super) endpoint: Endpoint,
     pub(super) sockets: Sockets,
+    pub(super) address_watch: Option<AddressWatch>,
     /// The configured settings, with the values that depend on the sockets.
     pub(super) gossip: swim::Config,
     /// For the random numbers of the machine.
     pub(super) seed: [u8; 32],
 }
 
-/// Binds the sockets of a node, and chooses the address that it advertises.
-pub(super) fn bind(config: MembershipConfig) -> Result<Binding, StartError> {
+/// Binds the sockets of a node, and chooses the address that it advertises. `former` is its first choice.
+pub(super) fn bind(config: MembershipConfig, former: Option<IpAddr>) -> Result<Binding, StartError> {
     // In a browser, the first look at the clock would panic.
     if cfg!(target_os = "unknown") {
         return Err(runtime::NoRuntime.into());
@@ -55,8 +57,24 @@ pub(super) fn bind(config: MembershipConfig) -> Result<Binding, StartError> {
     let sockets = config.transport.bind(config.bind, &runtime)?;
     let local_addr = sockets.local;
     let runtime = config.transport.runtime_at(local_addr, runtime, Sealed);
-    let advertise =
-        advertise::choose(config.advertise, config.advertise_port, local_addr, advertise::interfaces)?;
+
+    let choice = if config.transport.follows_interface() {
+        Choice::Interface { transport: config.transport.clone(), is_advertised: config.advertise.is_none() }
+    } else if config.advertise.is_none() && local_addr.ip().is_unspecified() {
+        Choice::Wildcard
+    } else {
+        Choice::Configured
+    };
+    let is_on_host = |ip: &IpAddr| advertise::interfaces().is_ok_and(|all| all.iter().any(|it| it.ip == *ip));
+    let advertise = match former.filter(|ip| matches!(choice, Choice::Wildcard) && is_on_host(ip)) {
+        Some(ip) => advertise::found_address(ip, config.advertise_port.unwrap_or_else(|| local_addr.port())),
+        None => advertise::choose(
+            config.advertise,
+            config.advertise_port,
+            local_addr,
+            advertise::preferred_interfaces,
+        )?,
+    };
 
     let mut gossip = config.gossip;
     gossip.advertise = advertise.clone();
@@ -69,9 +87,15 @@ pub(super) fn bind(config: MembershipConfig) -> Result<Binding, StartError> {
     let mut seed = [0; 32];
     runtime::random(&*runtime, &mut seed).map_err(StartError::Randomness)?;
 
-    let endpoint =
-        Endpoint { name: gossip.name.clone(), local_addr, advertise, runtime, resolver: config.resolver };
-    Ok(Binding { endpoint, sockets, gossip, seed })
+    let addresses = Arc::new(Mutex::new(Addresses { bound: local_addr, advertised: advertise, lost: None }));
+    let endpoint = Endpoint {
+        name: gossip.name.clone(),
+        addresses: addresses.clone(),
+        runtime,
+        resolver: config.resolver,
+    };
+    let address_watch = AddressWatch::new(&gossip, choice, addresses, endpoint.clock().now());
+    Ok(Binding { endpoint, sockets, address_watch, gossip, seed })
 }
 
 impl Endpoint {
@@ -80,11 +104,15 @@ impl Endpoint {
     }
 
     pub(super) fn local_addr(&self) -> SocketAddr {
-        self.local_addr
+        self.addresses.lock().bound
     }
 
-    pub(super) fn advertise_addr(&self) -> &Address {
-        &self.advertise
+    pub(super) fn advertise_addr(&self) -> Address {
+        self.addresses.lock().advertised.clone()
+    }
+
+    pub(super) fn lost_address(&self) -> Option<IpAddr> {
+        self.addresses.lock().lost
     }
 
     pub(super) fn runtime(&self) -> &Arc<dyn Runtime> {
@@ -110,13 +138,13 @@ impl Endpoint {
     }
 
     pub(super) fn look_up(&self, texts: Vec<String>) -> Lookups {
-        Lookups::start(texts, self.local_addr.port(), &self.resolver, &self.runtime)
+        Lookups::start(texts, self.local_addr().port(), &self.resolver, &self.runtime)
     }
 }
 
 impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} at {}", self.name, self.local_addr)
+        write!(f, "{:?} at {}", self.name, self.local_addr())
     }
 }
 
@@ -146,7 +174,7 @@ mod tests {
                 transport,
                 ..MembershipConfig::lan("a")
             };
-            bind(config).unwrap().gossip.pause_tolerance
+            bind(config, None).unwrap().gossip.pause_tolerance
         };
 
         assert_eq!(tolerance(Arc::new(Memory::new())), Duration::ZERO);
@@ -162,12 +190,12 @@ mod tests {
             ..MembershipConfig::lan("a")
         };
 
-        let Binding { endpoint, gossip, .. } = bind(config).unwrap();
+        let Binding { endpoint, gossip, .. } = bind(config, None).unwrap();
 
         let port = endpoint.local_addr().port();
         assert_ne!(port, 0);
         assert_eq!(gossip.bind_port, port);
         assert_eq!(gossip.advertise, Address::new(&[10, 0, 0, 9], port));
-        assert_eq!(*endpoint.advertise_addr(), gossip.advertise);
+        assert_eq!(endpoint.advertise_addr(), gossip.advertise);
     }
 }

@@ -3,6 +3,7 @@
 //! Each handle starts a driver with its state machine and its event handler. The other modules have what the
 //! handles need and return.
 
+mod address_cache;
 pub(crate) mod auto_join;
 mod commands;
 mod endpoint;

@@ -1,5 +1,9 @@
 //! Chooses the address that a node advertises: the configured one, the bound one, or a private address of the host.
 //!
+//! A node that has chosen the address itself replaces it when the host loses it, for example with a new DHCP lease, and
+//! tells its members. If no member can reach the first choice, the node moves to the address that leads to its cluster.
+//! A configured address never changes.
+//!
 //! The encoding of the address matters, since peers compare addresses byte by byte. A configured or bound
 //! IPv4 address has 4 bytes, and one that was found on an interface has 16.
 
@@ -7,6 +11,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use serfdom_proto::swim::{Address, Host};
+
+use crate::transport::host_addresses::{self, HostAddress};
 
 /// An address of an interface of this host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,6 +23,12 @@ pub struct Interface {
     pub prefix: u8,
     /// Whether the default route uses this interface.
     pub default_route: bool,
+}
+
+impl Interface {
+    fn of(address: &HostAddress) -> Self {
+        Self { ip: address.ip, prefix: address.prefix, default_route: address.default_route }
+    }
 }
 
 /// No address to advertise was found.
@@ -48,11 +60,17 @@ pub fn choose(
         return Ok(SocketAddr::new(ip, port).into());
     }
     // HashiCorp's Serf does this only for the IPv4 wildcard. For IPv6 it advertises `::`, which is unreachable.
-    let host = match private_ip(&interfaces()?).ok_or(AdvertiseError::NoPrivateAddress)? {
+    let ip = private_ip(&interfaces()?).ok_or(AdvertiseError::NoPrivateAddress)?;
+    Ok(found_address(ip, port))
+}
+
+/// Encodes an address that was found on an interface.
+pub(crate) fn found_address(ip: IpAddr, port: u16) -> Address {
+    let host = match ip {
         IpAddr::V4(ip) => ip.to_ipv6_mapped(),
         IpAddr::V6(ip) => ip,
     };
-    Ok(Address { host: Host::V6(host.octets()), port })
+    Address { host: Host::V6(host.octets()), port }
 }
 
 /// Returns the private address that peers can most likely reach. It prefers the interface of the default
@@ -71,7 +89,7 @@ fn is_provider_address(ip: IpAddr) -> bool {
 
 /// Whether an address is in a special-purpose block of RFC 6890 that routers forward. The blocks are those of
 /// HashiCorp's Serf. It takes all of 2001::/16 for the RFC's 2001::/23.
-fn is_private(ip: IpAddr) -> bool {
+pub(crate) fn is_private(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => {
             ip.is_private()
@@ -89,42 +107,35 @@ fn is_private(ip: IpAddr) -> bool {
 /// Lists the addresses of this host's interfaces that are up.
 ///
 /// # Errors
-/// The operating system did not list the interfaces.
-#[cfg(not(target_family = "wasm"))]
+/// The operating system did not list the interfaces. WebAssembly never does.
 pub fn interfaces() -> io::Result<Vec<Interface>> {
-    let all = if_addrs::get_if_addrs()?;
-    // A socket that is connected to a remote address gets the address of the default route's interface.
-    let defaults = [default_source("0.0.0.0:0", "192.0.2.1:9"), default_source("[::]:0", "[2001:db8::1]:9")];
-    let is_default = |name: &str| all.iter().any(|i| i.name == name && defaults.contains(&Some(i.ip())));
-    let up = all.iter().filter(|i| i.is_oper_up()).map(|i| Interface {
-        ip: i.ip(),
-        prefix: match &i.addr {
-            if_addrs::IfAddr::V4(v4) => v4.prefixlen,
-            if_addrs::IfAddr::V6(v6) => v6.prefixlen,
-        },
-        default_route: is_default(&i.name),
-    });
-    Ok(up.collect())
+    Ok(host_addresses::list()?.iter().map(Interface::of).collect())
 }
 
-/// Returns the source address for a remote address, if there is a route. Sends nothing.
-#[cfg(not(target_family = "wasm"))]
-fn default_source(any: &str, far: &str) -> Option<IpAddr> {
-    let socket = std::net::UdpSocket::bind(any).ok()?;
-    socket.connect(far).ok()?;
-    Some(socket.local_addr().ok()?.ip())
-}
-
-/// WebAssembly cannot list interfaces.
+/// Like [`interfaces`], for [`choose`]. It omits container bridges and expiring addresses, unless only they are private.
 ///
 /// # Errors
-/// Always.
-#[cfg(target_family = "wasm")]
-pub fn interfaces() -> io::Result<Vec<Interface>> {
-    Err(io::Error::new(
-        io::ErrorKind::Unsupported,
-        "WebAssembly cannot list interfaces; bind a specific address",
-    ))
+/// See [`interfaces`].
+#[doc(hidden)]
+pub fn preferred_interfaces() -> io::Result<Vec<Interface>> {
+    Ok(preferred(&host_addresses::list()?))
+}
+
+/// The IPv6 addresses of this host that are temporary or deprecated.
+#[doc(hidden)]
+pub fn expiring_addresses() -> Vec<IpAddr> {
+    host_addresses::expiring()
+}
+
+fn preferred(all: &[HostAddress]) -> Vec<Interface> {
+    let rank = |it: &HostAddress| (it.is_on_container_bridge(), it.expires);
+    let best = all.iter().filter(|it| is_private(it.ip)).map(rank).min();
+    all.iter().filter(|it| Some(rank(it)) == best).map(Interface::of).collect()
+}
+
+/// The address that a node with a wildcard address would choose now.
+pub(crate) fn best_private_ip(all: &[HostAddress]) -> Option<IpAddr> {
+    private_ip(&preferred(all))
 }
 
 #[cfg(test)]
@@ -140,6 +151,19 @@ mod tests {
     fn private_address_is_preferred_to_a_public_one_on_the_default_route() {
         let interfaces = [interface("2001:41d0::5/64", true), interface("10.0.0.5/24", false)];
         assert_eq!(private_ip(&interfaces), Some(interfaces[1].ip));
+    }
+
+    #[test]
+    fn container_bridges_and_expiring_addresses_come_last() {
+        for (host, expected) in [
+            (&["eth0 203.0.113.5 default", "docker0 172.17.0.1", "eth1 10.9.0.2"][..], "10.9.0.2"),
+            (&["eth0 203.0.113.5 default", "docker0 172.17.0.1"], "172.17.0.1"),
+            (&["eth0 fd00::aa default temporary", "eth0 fd00::5 default"], "fd00::5"),
+            (&["docker0 172.17.0.1", "eth0 fd00::aa temporary"], "fd00::aa"),
+        ] {
+            let all: Vec<_> = host.iter().map(|text| HostAddress::parse(text)).collect();
+            assert_eq!(best_private_ip(&all), expected.parse().ok(), "{host:?}");
+        }
     }
 
     #[test]

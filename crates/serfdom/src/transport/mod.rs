@@ -4,6 +4,7 @@
 pub mod advertise;
 #[cfg(any(feature = "quic", feature = "tls"))]
 mod credentials;
+pub(crate) mod host_addresses;
 mod memory;
 #[cfg(feature = "quic")]
 mod quic;
@@ -73,6 +74,18 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
     /// power, so the node sets [`serfdom_proto::swim::Config::pause_tolerance`] to at least 2 s.
     fn has_handshake(&self) -> bool {
         false
+    }
+
+    /// Whether the bound address stands for its interface, so that the node should follow a new address there.
+    #[doc(hidden)]
+    fn follows_interface(&self) -> bool {
+        false
+    }
+
+    /// Moves the sockets of the running node to another address of their interface.
+    #[doc(hidden)]
+    fn rebind(&self, addr: SocketAddr) -> Result<(), BindError> {
+        Err(BindError::Tcp { addr, source: io::ErrorKind::Unsupported.into() })
     }
 
     /// The runtime for the node at a bound address. Only [`Memory`] replaces it, so no other transport can get its seed,

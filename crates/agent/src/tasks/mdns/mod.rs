@@ -124,8 +124,12 @@ impl Discovery {
         if !settings.mdns_disable_ipv6 {
             domains.push(Domain::IPV6);
         }
-        let open =
-            move || any_ok(domains.iter().map(|&domain| socket::for_query(domain, interface.as_ref())));
+        let open = move || {
+            // The addresses of the interface may have changed.
+            let current = interface.as_ref().and_then(|it| interface::find(&it.name).ok());
+            let interface = current.as_ref().or(interface.as_ref());
+            any_ok(domains.iter().map(|&domain| socket::for_query(domain, interface)))
+        };
         let search =
             Search { serf: serf.clone(), service, replay: settings.replay_on_join, reports: reports.clone() };
         tasks.spawn(search.run(open));
@@ -142,17 +146,27 @@ fn local_service(serf: &Serf, cluster: &str) -> Result<Service, DiscoveryError> 
     let address = serf.advertise_addr().socket_addr().ok_or(DiscoveryError::NoAddress)?;
     let host = gethostname::gethostname();
     let service = Service::new(cluster, &serf.name().to_string(), &host.to_string_lossy(), address);
-    service.ok_or_else(|| DiscoveryError::ClusterName(cluster.to_owned()))
+    let service = service.ok_or_else(|| DiscoveryError::ClusterName(cluster.to_owned()))?;
+
+    let serf = serf.clone();
+    Ok(service.following(move || serf.advertise_addr().socket_addr().unwrap_or(address)))
 }
 
 /// Answers questions from these networks, directly to their senders.
-async fn respond(senders: Vec<IpNet>, socket: UdpSocket, service: Arc<Service>) {
+async fn respond(mut senders: Vec<IpNet>, socket: UdpSocket, service: Arc<Service>) {
     let refused = LogLimiter::new("agent.mdns", log::Level::Debug);
     let mut buffer = vec![0; DATAGRAM_MAX];
     let mut limit = RateLimit::default();
+    let mut address = service.address();
 
     loop {
-        match socket.recv_from(&mut buffer).await {
+        let received = socket.recv_from(&mut buffer).await;
+        // A new address may be in another network.
+        if std::mem::replace(&mut address, service.address()) != address {
+            senders = socket::allowed_senders(&socket);
+        }
+
+        match received {
             Ok((_, from)) if !senders.iter().any(|network| network.contains(&from.ip())) => {
                 refused
                     .log(format_args!("message refused: the sender is not in a local network from={from}"));

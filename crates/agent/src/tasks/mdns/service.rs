@@ -62,7 +62,7 @@ pub(super) struct Service {
     /// The name of this node, below `name`. It is `name` itself if that leaves no room for another label.
     instance: Name,
     host: Name,
-    address: SocketAddr,
+    address: Box<dyn Fn() -> SocketAddr + Send + Sync>,
     text: Txt<Vec<u8>>,
 }
 
@@ -98,7 +98,16 @@ impl Service {
         let host = shortened_name(host, "localhost", &Name::root())?;
         let text = Txt::build_from_slice(format!("Serf '{cluster}' cluster").as_bytes()).ok()?;
 
-        Some(Self { all_services, name, instance, host, address, text })
+        Some(Self { all_services, name, instance, host, address: Box::new(move || address), text })
+    }
+
+    /// Announces whatever address `current` returns, because that of a running node can change.
+    pub(super) fn following(self, current: impl Fn() -> SocketAddr + Send + Sync + 'static) -> Self {
+        Self { address: Box::new(current), ..self }
+    }
+
+    pub(super) fn address(&self) -> SocketAddr {
+        (self.address)()
     }
 
     /// Whether this node has a name of its own. Other members cannot find it without one.
@@ -147,7 +156,7 @@ impl Service {
 
         for instance in response.instances_of(&self.name) {
             match response.address_of(instance) {
-                Some(address) if address == self.address => {}
+                Some(address) if address == self.address() => {}
                 Some(address) => found.addresses.push(address),
                 None => found.follow_ups.push(encode_query(instance, Rtype::ANY)),
             }
@@ -159,7 +168,7 @@ impl Service {
     fn records_for(&self, question: &Question) -> &'static [OwnRecord] {
         use OwnRecord::{Address, InstancePointer, Server, ServicePointer, Text};
 
-        let ip_type = if self.address.ip().to_canonical().is_ipv4() { Rtype::A } else { Rtype::AAAA };
+        let ip_type = if self.address().ip().to_canonical().is_ipv4() { Rtype::A } else { Rtype::AAAA };
 
         if question.asks_for(&self.all_services, Rtype::PTR) {
             &[ServicePointer]
@@ -199,10 +208,10 @@ impl Service {
             OwnRecord::ServicePointer => answer.push((&self.all_services, TTL, Ptr::new(&self.name))),
             OwnRecord::InstancePointer => answer.push((&self.name, TTL, Ptr::new(&self.instance))),
             OwnRecord::Server => {
-                let server = Srv::new(PRIORITY, WEIGHT, self.address.port(), &self.host);
+                let server = Srv::new(PRIORITY, WEIGHT, self.address().port(), &self.host);
                 answer.push((&self.instance, TTL, server))
             }
-            OwnRecord::Address => match self.address.ip().to_canonical() {
+            OwnRecord::Address => match self.address().ip().to_canonical() {
                 IpAddr::V4(ip) => answer.push((&self.host, TTL, A::new(ip))),
                 IpAddr::V6(ip) => answer.push((&self.host, TTL, Aaaa::new(ip))),
             },

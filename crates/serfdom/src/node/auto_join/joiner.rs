@@ -109,7 +109,7 @@ impl JoiningNode {
             () = lookups.finish() => return None,
         };
         let own = self.endpoint.advertise_addr();
-        joined.contacted.iter().any(|address| !address.same_socket(own)).then_some(joined)
+        joined.contacted.iter().any(|address| !address.same_socket(&own)).then_some(joined)
     }
 
     async fn attempt(&self, targets: JoinTargets) -> Result<Joined, Error> {

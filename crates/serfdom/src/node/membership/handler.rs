@@ -1,6 +1,6 @@
 //! Passes the events of the gossip layer to callers and subscribers.
 
-use serfdom_proto::swim::{self, Event, Outcome};
+use serfdom_proto::swim::{self, Address, Event, Gossip, Instant, Outcome};
 
 use crate::driver::handler::{Effect, EventHandler};
 use crate::node::auto_join::joiner::ListSubscribers;
@@ -32,6 +32,14 @@ impl EventHandler for MembershipHandler {
     type Machine = swim::Membership;
     type Outcome = Outcome;
     type Error = MembershipError;
+
+    fn gossip(machine: &swim::Membership) -> Option<&Gossip> {
+        Some(machine.gossip())
+    }
+
+    fn move_to(machine: &mut swim::Membership, now: Instant, address: Address) -> bool {
+        machine.move_to(now, address)
+    }
 
     fn on_event(&mut self, event: Event) -> Effect<Self> {
         match event {

@@ -19,6 +19,7 @@ use crate::driver::Driver;
 use crate::driver::diagnostics::DriverStats;
 use crate::driver::requests::{Closed, RequestQueue};
 use crate::mutex::Mutex;
+use crate::node::address_cache::AddressCache;
 use crate::node::auto_join;
 use crate::node::endpoint::{self, Binding, Endpoint};
 use crate::node::error::{MembershipError, StartError};
@@ -59,6 +60,7 @@ pub struct Membership {
 struct Inner {
     driver: Driver<MembershipHandler>,
     endpoint: Endpoint,
+    advertise: AddressCache<Address>,
     /// Only locked while the machine is locked.
     members: Mutex<MemberCache>,
     /// Capacity of each subscriber's queue.
@@ -118,7 +120,7 @@ impl Membership {
         let join = mem::take(&mut config.join);
         let event_queue = config.event_queue;
 
-        let binding = endpoint::bind(config)?;
+        let binding = endpoint::bind(config, None)?;
         let (member, events) = Self::run(binding, delegate, event_queue)?;
 
         auto_join::start(member.joiner(), member.inner.endpoint.clone(), join).await;
@@ -131,7 +133,7 @@ impl Membership {
         delegate: Box<dyn Delegate + Send>,
         event_queue: usize,
     ) -> Result<(Self, Events<MembershipEvent>), StartError> {
-        let Binding { endpoint, sockets, gossip, seed } = binding;
+        let Binding { endpoint, sockets, address_watch, gossip, seed } = binding;
         let now = endpoint.clock().now();
         let machine = swim::Membership::new(gossip, seed, now, delegate).map_err(ConfigError::Gossip)?;
 
@@ -142,11 +144,14 @@ impl Membership {
             handler,
             RequestQueue::new(),
             sockets,
+            address_watch,
             endpoint.runtime(),
             endpoint.name(),
         );
 
-        let inner = Inner { driver, endpoint, members: Mutex::new(MemberCache::default()), event_queue };
+        let advertise = AddressCache::new(endpoint.advertise_addr(), endpoint.advertise_addr());
+        let inner =
+            Inner { driver, endpoint, advertise, members: Mutex::new(MemberCache::default()), event_queue };
         Ok((Self { inner: Arc::new(inner) }, events))
     }
 
@@ -321,9 +326,9 @@ impl Membership {
         self.inner.endpoint.local_addr()
     }
 
-    /// The address that peers use to reach this member.
+    /// The address that peers use to reach this member. It can [change](crate::transport::advertise) while the member runs.
     pub fn advertise_addr(&self) -> &Address {
-        self.inner.endpoint.advertise_addr()
+        self.inner.advertise.get(&self.inner.endpoint.advertise_addr(), |address| Some(address.clone()))
     }
 
     fn joiner(&self) -> MembershipJoiner {

@@ -76,6 +76,7 @@ fn claimant(config: &Config) -> Claimant {
         label: config.serf.gossip.label.clone(),
         keys: config.serf.gossip.keys.clone(),
         has_join_addresses: config.serf.awaits_join || !config.join.is_empty(),
+        has_running_original: config.has_running_original,
     }
 }
 
@@ -94,6 +95,12 @@ pub fn check_stored_trust(config: &Config) -> Result<(), TrustError> {
 /// the start, which makes this node the owner of the directory.
 pub fn is_copied_data_dir(config: &Config) -> bool {
     config.data_dir.as_ref().is_some_and(|path| state::is_copy(path, &claimant(config)))
+}
+
+/// The name under which the data directory was last used, if the node would count as renamed. It changes nothing.
+#[cfg(feature = "services")]
+pub fn former_name(config: &Config) -> Option<serfdom_proto::swim::Name> {
+    state::former_name(config.data_dir.as_ref()?, &claimant(config))
 }
 
 impl OpenFiles {

@@ -5,6 +5,7 @@ use std::mem;
 use serfdom_proto::serf::snapshot::Write;
 use serfdom_proto::serf::state::Stored;
 use serfdom_proto::serf::{self, Calls, Command, Node, Outcome, QueryKey, Readiness};
+use serfdom_proto::swim::{Address, Gossip, Instant};
 use serfdom_proto::wire::encrypt::Key;
 
 use crate::clock::Clock;
@@ -227,6 +228,14 @@ impl EventHandler for SerfHandler {
             _ => {}
         }
         Effect::None
+    }
+
+    fn gossip(node: &Node) -> Option<&Gossip> {
+        Some(node.gossip())
+    }
+
+    fn move_to(node: &mut Node, now: Instant, address: Address) -> bool {
+        node.move_to(now, address)
     }
 
     fn before_turn(&mut self, node: &mut Node) {

@@ -44,6 +44,7 @@ use crate::config::Config;
 use crate::driver::Driver;
 use crate::driver::requests::{Closed, new_command_id};
 use crate::identity::{Identity, NodeAddress, convert_name};
+use crate::node::address_cache::AddressCache;
 use crate::node::auto_join::joiner::JoiningNode;
 use crate::node::auto_join::progress::JoinProgress;
 use crate::node::auto_join::retry::RetryJoin;
@@ -116,7 +117,7 @@ struct Inner<I, A> {
     driver: Driver<SerfHandler>,
     endpoint: Endpoint,
     name: I,
-    advertise: A,
+    advertise: AddressCache<A>,
     members: Arc<MemberList<I, A>>,
     readiness: Changes,
     key_lock: RwLock<()>,
@@ -853,9 +854,17 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         self.inner.endpoint.local_addr()
     }
 
-    /// The address that peers use to reach this node.
+    /// The address that peers use to reach this node. It can [change](crate::transport::advertise) while the node runs.
     pub fn advertise_addr(&self) -> &A {
-        &self.inner.advertise
+        self.inner
+            .advertise
+            .get(&self.inner.endpoint.advertise_addr(), |address| A::from_address(address).ok())
+    }
+
+    /// The address of this node, if its host has lost it and no other one has replaced it.
+    #[doc(hidden)]
+    pub fn lost_address(&self) -> Option<std::net::IpAddr> {
+        self.inner.endpoint.lost_address()
     }
 
     /// A handle for the node's own tasks, which must not keep it running.
@@ -866,7 +875,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
             driver: inner.driver.detached(),
             endpoint: inner.endpoint.clone(),
             name: inner.endpoint.name().clone(),
-            advertise: inner.endpoint.advertise_addr().clone(),
+            advertise: AddressCache::new(inner.endpoint.advertise_addr(), inner.endpoint.advertise_addr()),
             members: Arc::new(inner.members.untyped()),
             readiness: inner.readiness.subscribe(),
             key_lock: RwLock::new(()),

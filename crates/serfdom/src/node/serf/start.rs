@@ -10,6 +10,7 @@ use crate::config::{Config, MembershipConfig};
 use crate::driver::Driver;
 use crate::driver::requests::RequestQueue;
 use crate::identity::{Identity, NodeAddress, convert_name};
+use crate::node::address_cache::AddressCache;
 use crate::node::auto_join;
 use crate::node::endpoint::{self, Binding};
 use crate::node::error::StartError;
@@ -61,7 +62,7 @@ pub(super) async fn start_node<I: Identity, A: NodeAddress>(
     }
 
     let files = files::open(&config).await?;
-    let binding = endpoint::bind(MembershipConfig::from(config.clone()))?;
+    let binding = endpoint::bind(MembershipConfig::from(config.clone()), config.former_address)?;
     config.serf.embedded =
         calls.filter(|_| config.agent_version.is_empty()).map(|calls| (calls, binding.endpoint.random()));
     let (serf, events) = run(name, config, files, binding).await?;
@@ -84,9 +85,12 @@ async fn run<I: Identity, A: NodeAddress>(
     #[cfg(feature = "trust")]
     let (binding, key_exchange) = KeyExchange::start(&config, binding, requests.sender()).await;
 
-    let Binding { endpoint, sockets, gossip, seed } = binding;
-    let address = endpoint.advertise_addr().clone();
-    let advertise = A::from_address(&address).map_err(|reason| StartError::Address { address, reason })?;
+    let Binding { endpoint, sockets, address_watch, gossip, seed } = binding;
+    let address = endpoint.advertise_addr();
+    let advertise = match A::from_address(&address) {
+        Ok(converted) => AddressCache::new(address, converted),
+        Err(reason) => return Err(StartError::Address { address, reason }),
+    };
 
     let types = TypeFilter::install::<I, A>(&mut config.serf.policies);
     let protocol = serf::Config {
@@ -120,7 +124,8 @@ async fn run<I: Identity, A: NodeAddress>(
     let changes = handler.watch_members();
     let readiness = handler.watch_readiness();
 
-    let driver = Driver::start(node, handler, requests, sockets, endpoint.runtime(), endpoint.name());
+    let driver =
+        Driver::start(node, handler, requests, sockets, address_watch, endpoint.runtime(), endpoint.name());
     let members = Arc::new(MemberList::new(driver.machine().clone(), changes));
 
     let inner = Inner {

@@ -169,7 +169,7 @@ impl DataDir {
 
         self.owner.has_moved = last.has_moved || self.owner.is_in_other_cluster(&last);
 
-        let is_copy = self.owner.is_copy_of(&last);
+        let is_copy = self.options.claimant.has_running_original || self.owner.is_copy_of(&last);
         if self.owner.name == last.name {
             self.former_name = last.former_name;
         } else if !is_copy && !last.has_foreign_snapshot {
@@ -345,7 +345,14 @@ impl DataDir {
 /// Whether a directory is a copy of that of another node. It changes nothing.
 pub(crate) fn is_copy(directory: &Path, claimant: &Claimant) -> bool {
     let owner = Owner::of_directory(claimant, directory);
-    Owner::read(directory).is_some_and(|last| owner.is_copy_of(&last))
+    Owner::read(directory).is_some_and(|last| claimant.has_running_original || owner.is_copy_of(&last))
+}
+
+/// The name of the last owner of a directory, if the node would count as renamed. It changes nothing.
+#[cfg(feature = "services")]
+pub(crate) fn former_name(directory: &Path, claimant: &Claimant) -> Option<Name> {
+    let last = Owner::read(directory)?;
+    (last.name != claimant.name && !is_copy(directory, claimant)).then_some(last.name)
 }
 
 /// Reads the state file of a directory up to its end or its damage. It changes nothing.

@@ -29,6 +29,8 @@ use tokio::sync::mpsc;
 
 #[cfg(feature = "config")]
 pub(crate) use self::directory::create as create_directory;
+#[cfg(feature = "services")]
+pub(crate) use self::directory::former_name;
 pub(crate) use self::directory::{DataDir, Options, is_copy, read};
 pub use self::error::DataDirError;
 pub(crate) use self::file::OnDamage;

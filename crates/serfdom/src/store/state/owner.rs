@@ -28,6 +28,8 @@ pub(crate) struct Claimant {
     pub(crate) label: Vec<u8>,
     pub(crate) keys: Vec<Key>,
     pub(crate) has_join_addresses: bool,
+    /// Whether the last owner of the directory has just answered a ping.
+    pub(crate) has_running_original: bool,
 }
 
 impl Claimant {
@@ -66,6 +68,27 @@ pub(super) fn birth_of_lock(directory: &Path) -> Option<u128> {
     }
 }
 
+/// The hash of the machine's ID, if that is on the same file system as the directory. An image of the disk then has both,
+/// and its first boot makes a new ID. A volume that moves to another container or machine is no copy.
+pub(super) fn machine_of(directory: &Path) -> Option<u64> {
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::MetadataExt;
+        let path = Path::new("/etc/machine-id");
+        if path.metadata().ok()?.dev() != directory.metadata().ok()?.dev() {
+            return None;
+        }
+        // Until the first boot is complete, the file is empty or has the word "uninitialized".
+        let id = u128::from_str_radix(std::fs::read_to_string(path).ok()?.trim(), 16).ok()?;
+        Some(hash(id.to_le_bytes(), &[]))
+    }
+    #[cfg(not(unix))]
+    {
+        let _ = directory;
+        None
+    }
+}
+
 /// The content of the file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Owner {
@@ -73,6 +96,8 @@ pub(super) struct Owner {
     pub(super) identity: String,
     /// See [`birth_of_lock`]. A copy on another file system may get the same inode.
     pub(super) birth: Option<u128>,
+    /// See [`machine_of`].
+    pub(super) machine: Option<u64>,
     /// The hash of the label.
     label: u64,
     /// The hashes of the keys.
@@ -96,7 +121,8 @@ impl Owner {
 
     /// Like [`Owner::new`], with the identity that this directory has now.
     pub(super) fn of_directory(claimant: &Claimant, directory: &Path) -> Self {
-        Self { birth: birth_of_lock(directory), ..Self::new(claimant, claimant.identity(directory)) }
+        let (birth, machine) = (birth_of_lock(directory), machine_of(directory));
+        Self { birth, machine, ..Self::new(claimant, claimant.identity(directory)) }
     }
 
     pub(super) fn set_keys(&mut self, keys: &[Key]) {
@@ -107,7 +133,8 @@ impl Owner {
     /// Whether the directory of `self` is a copy of that of `last`.
     pub(super) fn is_copy_of(&self, last: &Self) -> bool {
         let has_other_birth = self.birth.zip(last.birth).is_some_and(|(now, before)| now != before);
-        self.name != last.name && (self.identity != last.identity || has_other_birth)
+        let has_other_machine = self.machine.zip(last.machine).is_some_and(|(now, before)| now != before);
+        self.name != last.name && (self.identity != last.identity || has_other_birth || has_other_machine)
     }
 
     /// Whether the node could not have exchanged a message with `last`.
@@ -137,6 +164,7 @@ impl Owner {
             format!("label {:016x}", self.label),
         ];
         lines.extend(self.birth.map(|birth| format!("birth {birth}")));
+        lines.extend(self.machine.map(|machine| format!("machine {machine:016x}")));
         lines.extend(self.keys.iter().map(|key| format!("key {key:016x}")));
         if let Some(name) = &self.former_name {
             lines.push(format!("former-name {}", Base64::encode_string(name.as_bytes())));
@@ -165,6 +193,7 @@ impl Owner {
                 ("name", text) => owner.name = name(text)?,
                 ("directory", text) => owner.identity = text.to_owned(),
                 ("birth", text) => owner.birth = Some(text.parse().ok()?),
+                ("machine", text) => owner.machine = Some(u64::from_str_radix(text, 16).ok()?),
                 ("label", text) => owner.label = u64::from_str_radix(text, 16).ok()?,
                 ("key", text) => owner.keys.push(u64::from_str_radix(text, 16).ok()?),
                 ("former-name", text) => owner.former_name = Some(name(text)?),

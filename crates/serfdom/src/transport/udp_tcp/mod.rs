@@ -68,7 +68,13 @@ impl KeptUdpTcp {
 
 impl Transport for KeptUdpTcp {
     fn bind(&self, addr: SocketAddr, runtime: &Arc<dyn Runtime>) -> Result<Sockets, BindError> {
-        let (tcp, udp) = self.take().map_or_else(|| open_pair(addr), Ok)?;
+        // After a change of the address, the kept sockets are those of the old one.
+        let is_here = |(tcp, _): &mut Pair| {
+            addr.ip().is_unspecified()
+                || tcp.local_addr().is_ok_and(|at| at.ip().to_canonical() == addr.ip().to_canonical())
+        };
+        let inherited = self.0.lock().take_if(is_here);
+        let (tcp, udp) = inherited.map_or_else(|| open_pair(addr), Ok)?;
         let tcp_copy = tcp.try_clone().map_err(|source| BindError::Tcp { addr, source })?;
         let udp_copy = udp.try_clone().map_err(|source| BindError::Udp { addr, source })?;
 

@@ -118,6 +118,20 @@ fn equal_inode_is_a_copy_if_both_runs_know_different_births() {
     }
 }
 
+#[test]
+fn new_name_on_another_machine_is_a_copy_if_both_runs_know_their_machine() {
+    let owner = |name: &str, machine: Option<u64>| {
+        let mut owner = Owner::new(&claimant(name, "", &[]), "inode 12".to_owned());
+        owner.machine = machine;
+        Owner::decode(&owner.encode()).unwrap()
+    };
+
+    assert!(owner("b", Some(2)).is_copy_of(&owner("a", Some(1))));
+    for (name, now, before) in [("a", Some(2), Some(1)), ("b", Some(1), Some(1)), ("b", Some(2), None)] {
+        assert!(!owner(name, now).is_copy_of(&owner("a", before)), "{name} {now:?} {before:?}");
+    }
+}
+
 #[cfg(unix)]
 #[test]
 fn copy_drops_the_member_state_and_uses_no_snapshot_elsewhere_until_it_has_a_join_address() {
