@@ -16,7 +16,8 @@ def play(arguments: argparse.Namespace, seed: int, cluster: Cluster) -> None:
     cluster.has_roles = "roles" not in arguments.without
     cluster.has_sites = "sites" not in arguments.without
     # With a short retention, `trust collect` has deletions to collect.
-    cluster.settings = {"deletion_retention": "1s"} | dict(setting.split("=", 1) for setting in arguments.set)
+    cluster.settings = {"deletion_retention": "1s", "bind": "0.0.0.0"} | dict(setting.split("=", 1) for setting in arguments.set)
+    cluster.disk_size = "8m"
 
     cluster.create(arguments.agents)
     Rounds(cluster, seed, arguments.deadline).play(arguments.rounds, arguments.fault or FAULTS)

@@ -3,9 +3,13 @@
 import base64
 import json
 import os
+import re
+import shutil
 import signal
+import zlib
+from pathlib import Path
 
-from harness import TIMEOUT, until
+from harness import TIMEOUT, run, until
 
 from testbed.machine import Machine
 from testbed.network import Host, Network
@@ -33,6 +37,8 @@ class Cluster:
         self.join_lists: dict[Machine, list[str]] = {}
         self.has_roles = False
         self.has_sites = False
+        # If set, the directory of each machine is a file system of this size, such as "8m".
+        self.disk_size: str | None = None
 
     @property
     def admin(self) -> Machine:
@@ -62,6 +68,8 @@ class Cluster:
 
     def add(self, prefix: str = "n", host: Host | None = None) -> Machine:
         number = len(self.machines) + len(self.gone) + 1
+        if self.disk_size:
+            run(f"mkdir {prefix}{number} && mount -t tmpfs -o size={self.disk_size},mode=700 none {prefix}{number}")
         machine = Machine(self.program, f"{prefix}{number}", host or self.network.add_host(), self.settings)
         if self.has_sites:
             machine.settings["site"] = SITES[number % len(SITES)]
@@ -113,6 +121,24 @@ class Cluster:
         self.power_off([machine])
         machine.move_to(host)
         self.start([machine])
+
+    def renew_lease(self, machine: Machine) -> None:
+        """The machine gets another address while its agent runs."""
+        machine.host = self.network.renew_lease(machine.host)
+        machine.ip = machine.host.ip
+
+    def clone(self, original: Machine) -> Machine:
+        """Adds a machine with an image of the original's disk. It is not started."""
+        clone = self.add("spot")
+        # A temporary file may vanish during the copy.
+        shutil.copytree(f"{original.name}/data", f"{clone.name}/data", ignore=shutil.ignore_patterns("*.tmp*", "*.compact"))
+
+        # An image keeps the inode and the birth time, by which an agent knows a plain copy.
+        owner, lock = Path(clone.name, "data/owner"), Path(clone.name, "data/lock")
+        body = re.sub(r"(?m)^(birth|checksum) .*\n", "", owner.read_text())
+        body = re.sub(r"inode \d+", f"inode {lock.stat().st_ino}", body)
+        owner.write_text(f"{body}checksum {zlib.crc32(body.encode()):08x}\n")
+        return clone
 
     def cut_off(self, side: list[Machine], one_way: bool = False) -> None:
         rest = [machine for machine in self.machines if machine not in side]

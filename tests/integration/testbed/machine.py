@@ -8,6 +8,7 @@ import socket
 import struct
 import subprocess
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -47,6 +48,7 @@ class Machine(Agent):
         self.is_frozen = False
         self.is_drained = False
         self.has_job = False
+        self.has_full_disk = False
 
         write(f"{name}/out.j2", TEMPLATE)
         self.move_to(host)
@@ -57,7 +59,9 @@ class Machine(Agent):
 
     def move_to(self, host: Host) -> None:
         self.host = host
-        self.ip = self.settings["bind"] = host.ip
+        self.ip = host.ip
+        if self.settings["bind"] != "0.0.0.0":
+            self.settings["bind"] = host.ip
         self.set_healthy(self.is_healthy)
 
     def launch(self, flags: str = "") -> None:
@@ -87,6 +91,17 @@ class Machine(Agent):
             self.application.close()
         with self.host.inside():
             self.application = socket.create_server(("127.0.0.1", 80), backlog=4096) if is_healthy else None
+
+    def fill_disk(self) -> None:
+        """Needs a cluster with `disk_size`."""
+        with suppress(OSError), open(f"{self.name}/filler", "ab", buffering=0) as filler:
+            while filler.write(bytes(1 << 16)):
+                pass
+        self.has_full_disk = True
+
+    def free_disk(self) -> None:
+        Path(self.name, "filler").unlink(missing_ok=True)
+        self.has_full_disk = False
 
     def attempt(self, arguments: str, program: str | None = None) -> subprocess.CompletedProcess[str]:
         with self.host.inside():

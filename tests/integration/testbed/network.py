@@ -5,7 +5,7 @@ import os
 import subprocess
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from harness import run, write
@@ -89,10 +89,13 @@ class Network:
             chain cuts { type filter hook forward priority 1; }
         }""")
 
-    def add_host(self) -> Host:
+    def next_address(self) -> str:
         high, low = divmod(self.host_count, 250)
         self.host_count += 1
-        host = Host(f"10.77.{high + 1}.{low + 1}", f"v{self.host_count}", enter_new_namespace(), self.router)
+        return f"10.77.{high + 1}.{low + 1}"
+
+    def add_host(self) -> Host:
+        host = Host(self.next_address(), f"v{self.host_count}", enter_new_namespace(), self.router)
         enter(self.router)
 
         ip(
@@ -106,6 +109,15 @@ class Network:
                 "link set eth0 up",
                 f"route add 10.77.0.0/16 via {ROUTER} dev eth0 onlink",
             )
+        return host
+
+    def renew_lease(self, old: Host) -> Host:
+        """Replaces the address of a host, as a DHCP client does. Cuts of the old address do not apply to the new one."""
+        host = replace(old, ip=self.next_address())
+        ip(f"route delete {old.ip}", f"route add {host.ip} dev {host.link}")
+        with host.inside():
+            ip("address flush dev eth0 scope global", f"address add {host.ip}/32 dev eth0")
+            ip(f"route replace 10.77.0.0/16 via {ROUTER} dev eth0 onlink")
         return host
 
     def set_host_names(self, addresses: dict[str, list[str]]) -> None:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from harness import isolate
+from harness import isolate, run
 
 from testbed.cluster import Cluster
 
@@ -68,6 +68,8 @@ def run_job(program: str, job: Job) -> str | None:
     outcome = report or f"ok {job.name} ({time.monotonic() - began:.0f} s)"
     # A single write keeps the lines of a report together.
     sys.stdout.write(f"{outcome}\n")
+    for disk in filter(Path.is_mount, Path().iterdir()):
+        run(f"umount --lazy {disk}")
     shutil.rmtree(Path.cwd())
     return report
 

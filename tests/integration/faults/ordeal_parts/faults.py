@@ -4,6 +4,7 @@ import json
 import shutil
 import signal
 import time
+from pathlib import Path
 
 from testbed.cluster import SEED_COUNT, SITES
 from testbed.machine import Machine
@@ -110,6 +111,21 @@ class Faults:
         self.note(f"replace {victim}")
         self._replace([victim])
 
+    def lease(self) -> None:
+        for machine in self._pick("new address under the running agents of", spare=SEED_COUNT):
+            self.cluster.renew_lease(machine)
+
+    def clone(self) -> None:
+        """The machines have no IDs, so a clone looks like a renamed machine unless it can reach its original."""
+        for original in self._pick("clone the first of", spare=1)[:1]:
+            if self.cluster.network.is_cut or not Path(original.name, "data/owner").exists():
+                return
+            self.cluster.start([self.cluster.clone(original)])
+
+    def fill(self) -> None:
+        for machine in self._pick("fill the disks of"):
+            machine.fill_disk()
+
     def _pick(self, action: str, spare: int = 0) -> list[Machine]:
         """Chooses up to half of the running machines, but none of the first `spare`."""
         pool = [machine for machine in self.cluster.running if machine not in self.cluster.machines[:spare]]
@@ -131,6 +147,9 @@ class Faults:
             statuses = cluster.admin.statuses()
             return [machine.name for machine in cluster.machines if statuses.get(machine.name) != "alive"]
 
+        if any(machine.has_full_disk for machine in cluster.machines):
+            self.note(f"no `serf {command}`, because a disk is full")
+            return
         if cluster.network.is_cut or cluster.running != cluster.machines or lasting_problems(unlisted, 15):
             self.note(f"no `serf {command}`, because a machine is away")
             return

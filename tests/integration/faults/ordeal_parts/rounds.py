@@ -70,6 +70,7 @@ class Rounds:
     def end_faults(self) -> None:
         self.cluster.network.heal()
         for machine in self.cluster.machines:
+            machine.free_disk()
             machine.send(signal.SIGCONT)
         self.cluster.start([machine for machine in self.cluster.machines if not machine.process])
 

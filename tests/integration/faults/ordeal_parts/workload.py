@@ -20,8 +20,10 @@ class Workload:
     def run(self, steps: int) -> None:
         actions = [self.write, self.toggle_health, self.toggle_drain, self.toggle_job]
         for action in self.random.choices(actions, weights=[9, 1, 1, 1], k=steps):
-            if self.cluster.running:
-                action(self.random.choice(self.cluster.running))
+            # On a full disk, a drain or a deregistration lasts only until the agent stops.
+            is_stored = action in (self.toggle_drain, self.toggle_job)
+            if machines := [it for it in self.cluster.running if not (is_stored and it.has_full_disk)]:
+                action(self.random.choice(machines))
 
     def write(self, machine: Machine) -> None:
         self.journal.counts["writes"] += 1
@@ -57,7 +59,8 @@ class Workload:
         line = self.journal.record(f"{machine}: {method} {path} {body or ''}: {response.status} {response.body}")
 
         is_confirmed = response.status // 100 == 2
-        assert is_confirmed or needs_peer or awaits_role(response), f"a local change was refused: {line}"
+        may_fail = needs_peer or machine.has_full_disk or awaits_role(response)
+        assert is_confirmed or may_fail, f"a local change was refused: {line}"
         return is_confirmed
 
     def command(self, machine: Machine, name: str, arguments: str = "") -> None:
