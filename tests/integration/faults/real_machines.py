@@ -8,7 +8,14 @@ import time
 from pathlib import Path
 
 from harness import HASHICORP, run, start, statuses, until, write
-from testbed.cases import addresses, case, expect, expect_to_stay, failed_members, run_cases
+from testbed.cases import (
+    addresses,
+    case,
+    expect,
+    expect_to_stay,
+    failed_members,
+    run_cases,
+)
 from testbed.machine import Machine
 from testbed.network import CLONE_NEWNS, ip, system_call
 
