@@ -1,12 +1,17 @@
 # Alerts for Serfdom. docs/guides/alerts.md shows you how to set them up.
-# Each cluster is one job, whose name is `serf` or begins with `serf-`. Scrape its agents at least once a minute.
+# Each cluster is one job, whose name is `serf` or begins with `serf-`. A PodMonitor may put `NAMESPACE/` before it.
+# Scrape the agents at least once a minute.
 
 groups:
   # Each agent counts the instances of the whole cluster. The lowest count applies: some clients receive that answer.
+  # A ServiceMonitor gives each target its own label `service`. Prometheus then renames ours, and label_replace undoes that.
   - name: serf-services
     rules:
       - alert: SerfServiceDown
-        expr: min by (job, service) (serf_service_available_instances and serf_service_instances > 0) == 0
+        expr: >-
+          min by (job, service) (
+            label_replace(serf_service_available_instances and serf_service_instances > 0, "service", "$1", "exported_service", "(.+)")
+          ) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -16,8 +21,8 @@ groups:
       # The past is read from Prometheus, because an agent that restarts forgets the service.
       - alert: SerfServiceGone
         expr: >-
-          max by (job, service) (max_over_time(serf_service_instances[1h])) > 0
-          unless on (job, service) serf_service_instances > 0
+          max by (job, service) (label_replace(max_over_time(serf_service_instances[1h]), "service", "$1", "exported_service", "(.+)")) > 0
+          unless on (job, service) label_replace(serf_service_instances > 0, "service", "$1", "exported_service", "(.+)")
           and on (job) serf_services
         for: 1m
         labels: { severity: critical }
@@ -29,10 +34,12 @@ groups:
       # Those with the weight 0 are not expected, and can be removed without an alert.
       - alert: SerfServiceShort
         expr: >-
-          (min by (job, service) (serf_service_available_instances) > 0)
+          (min by (job, service) (label_replace(serf_service_available_instances, "service", "$1", "exported_service", "(.+)")) > 0)
           < clamp_min((
-            max by (job, service) (max_over_time(serf_service_instances[1h]))
-            - max by (job, service) (max_over_time(serf_service_standby_instances[1h])) > 1
+            max by (job, service) (label_replace(max_over_time(serf_service_instances[1h]), "service", "$1", "exported_service", "(.+)"))
+            - max by (job, service) (
+              label_replace(max_over_time(serf_service_standby_instances[1h]), "service", "$1", "exported_service", "(.+)")
+            ) > 1
           ) / 2, 2)
         for: 5m
         labels: { severity: warning }
@@ -143,7 +150,7 @@ groups:
   - name: serf-agents
     rules:
       - alert: SerfNoAgents
-        expr: absent(up{job=~"serf|serf-.+"} == 1)
+        expr: absent(up{job=~"(.+/)?serf(-.+)?"} == 1)
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -151,7 +158,7 @@ groups:
           description: Look at the targets of Prometheus, the name of the job, and the agent that lists the targets.
 
       - alert: SerfAgentDown
-        expr: up{job=~"serf|serf-.+"} == 0
+        expr: up{job=~"(.+/)?serf(-.+)?"} == 0
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -215,7 +222,7 @@ groups:
           description: Its disk is full or fails. After a restart, the agent may not find its cluster.
 
       - alert: SerfOpenFilesHigh
-        expr: process_open_fds{job=~"serf|serf-.+"} / process_max_fds > 0.8
+        expr: process_open_fds{job=~"(.+/)?serf(-.+)?"} / process_max_fds > 0.8
         for: 1m
         labels: { severity: warning }
         annotations:
