@@ -1,6 +1,10 @@
 # A patch that adds an agent to the pods of a workload. It needs Kubernetes 1.29, and serf.yaml in the same namespace.
 spec:
   template:
+    metadata:
+      annotations:
+        # The Cluster Autoscaler would otherwise keep the pod's node. If your pods have this annotation, add their volumes here.
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: serf-data
     spec:
       # The application stops first, and the agent gets the rest. Raise it if your application needs more than 30 s.
       terminationGracePeriodSeconds: 60
