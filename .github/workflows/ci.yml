@@ -1,5 +1,5 @@
 # Runs .ci/run on each push. The tests need Debian 12's packages, root and a Docker daemon in their own network namespace,
-# so they run in a privileged container.
+# so they run in a privileged container. macOS and Windows only get a short test with two agents.
 name: ci
 on:
   push:
@@ -40,3 +40,20 @@ jobs:
           dockerd --host "$DOCKER_HOST" >/var/log/dockerd.log 2>&1 &
           timeout 60 sh -c 'until docker info; do sleep 1; done'
       - run: .ci/run
+
+  two-agents:
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { system: macos-latest, program: serf }
+          - { system: windows-latest, program: serf.exe }
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with: { python-version: "3.11" }
+      - run: rustup default 1.95
+      - run: cargo build --locked -p serfdom-cli
+      - run: python -u tests/integration/two_agents.py target/debug/${{ matrix.program }}
