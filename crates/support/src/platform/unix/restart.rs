@@ -6,7 +6,7 @@
 use std::fs::File;
 use std::io::{IoSlice, IoSliceMut, Read, Seek, Write};
 use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt;
@@ -35,6 +35,9 @@ pub const IS_SUPPORTED: bool = true;
 const STORE_NAME: &str = "serfdom-restart";
 /// Room for the descriptors of a parcel. An agent has at most seven sockets.
 const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmRights(32));
+/// Whether a socket stays intact while only a queued message refers to it. macOS takes such a socket for garbage, and
+/// shuts down its receiving side.
+const MESSAGE_KEEPS_SOCKETS: bool = cfg!(target_os = "linux");
 
 /// The signals with which a service manager announces a restart. Earlier releases ignore SIGUSR2, and would not stop.
 pub fn signals() -> io::Result<BoxStream<'static, ()>> {
@@ -64,8 +67,9 @@ pub fn is_same_file(a: &Path, b: &Path) -> bool {
 /// Takes the parcel of the previous process, if there is one. Call it before other threads start: it changes the
 /// environment.
 pub fn receive() -> io::Result<Option<Parcel>> {
-    if env::var_os(process::RESTART_VARIABLE).is_some() {
+    if let Ok(variable) = env::var(process::RESTART_VARIABLE) {
         let parcel = unpack(io::stdin().as_fd());
+        close_originals(&variable);
         rustix::stdio::dup2_stdin(File::open("/dev/null")?)?;
         return parcel.map(Some);
     }
@@ -88,12 +92,32 @@ pub fn store(parcel: &Parcel) -> io::Result<()> {
 
 /// Replaces this process, and passes the parcel as standard input. Returns only after an error.
 pub fn execute(mut command: Command, parcel: &Parcel) -> io::Error {
-    let carrier = match pack(parcel) {
-        Ok(carrier) => carrier,
-        Err(error) => return error,
+    // Not on all systems, because an earlier release would never close them.
+    let originals = if MESSAGE_KEEPS_SOCKETS { &[][..] } else { &parcel.sockets };
+    let (carrier, variable) = match (pack(parcel), leave_open(originals)) {
+        (Ok(carrier), Ok(variable)) => (carrier, variable),
+        (Err(error), _) | (_, Err(error)) => return error,
     };
+
     open_files::restore_limit();
-    command.env(process::RESTART_VARIABLE, "1").stdin(OwnedFd::from(carrier)).exec()
+    command.env(process::RESTART_VARIABLE, variable).stdin(OwnedFd::from(carrier)).exec()
+}
+
+/// Lets sockets survive `exec`. Returns the value of the restart variable: `1`, and then their descriptors.
+fn leave_open(sockets: &[Socket]) -> io::Result<String> {
+    let mut variable = "1".to_owned();
+    for socket in sockets {
+        fcntl_setfd(socket, FdFlags::empty())?;
+        variable += &format!(" {}", socket.as_raw_fd());
+    }
+    Ok(variable)
+}
+
+/// Closes what [`leave_open`] has passed on. Scripts would inherit it, and a port that is no longer used would stay open.
+fn close_originals(variable: &str) {
+    for descriptor in variable.split(' ').skip(1).filter_map(|number| number.parse::<RawFd>().ok()) {
+        let _ = nix::unistd::close(descriptor);
+    }
 }
 
 /// Sets the name under which a program runs.
@@ -157,6 +181,8 @@ fn unnamed_file() -> io::Result<File> {
 #[cfg(test)]
 mod tests {
     use std::net::{TcpListener, TcpStream};
+    use std::os::fd::IntoRawFd;
+    use std::os::unix::net::UnixStream;
 
     use super::*;
 
@@ -173,5 +199,22 @@ mod tests {
         assert_eq!(*parcel.bytes, bytes);
         assert_eq!(parcel.sockets[0].accept().unwrap().1.as_socket(), client.local_addr().ok());
         assert!(unpack(carrier.as_fd()).is_err());
+    }
+
+    #[test]
+    fn originals_survive_exec_until_the_next_process_closes_them() {
+        let (original, mut peer) = UnixStream::pair().unwrap();
+        let sockets = [Socket::from(original)];
+
+        let variable = leave_open(&sockets).unwrap();
+        assert_eq!(rustix::io::fcntl_getfd(&sockets[0]).unwrap(), FdFlags::empty());
+        // The children of other tests must not keep it.
+        fcntl_setfd(&sockets[0], FdFlags::CLOEXEC).unwrap();
+        let [number] = sockets.map(IntoRawFd::into_raw_fd);
+        assert_eq!(variable, format!("1 {number}"));
+
+        close_originals(&variable);
+        peer.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
+        assert_eq!(peer.read(&mut [0]).unwrap(), 0);
     }
 }
