@@ -47,6 +47,33 @@ def check_reload(node: Container) -> None:
     print("ok a rejected reload fails, and the agent runs on")
 
 
+def check_failed_start(node: Container) -> None:
+    """systemd repeats the start for as long as the configuration is broken."""
+    node.run("echo broken >/etc/serf/broken.json; if systemctl restart serf; then exit 1; fi")
+    assert "connection refused" in node.run("dig +tcp +tries=1 +time=2 -p 8600 @127.0.0.1 serf || true")
+
+    node.run("rm /etc/serf/broken.json")
+    node.expect("systemctl is-active serf", "active")
+    print("ok clients are refused while no agent starts")
+
+
+def check_watchdog(node: Container) -> None:
+    """The join at a silent address takes 10 s, which is twice the time of the watchdog."""
+    node.write("/etc/systemd/system/serf.service.d/watchdog.conf", "[Service]\nWatchdogSec=5\n", "644")
+    node.run("systemctl daemon-reload; systemctl restart serf")
+    process = node.run("systemctl show -P MainPID serf")
+
+    node.run("systemd-run --unit=silent systemd-socket-activate -l 127.0.0.1:7999 sleep infinity")
+    node.write("/etc/serf/seed.json", {"start_join": ["127.0.0.1:7999"]}, "644")
+    node.run(f"{SERF} restart")
+    node.expect("journalctl -u serf | grep -i '127.0.0.1:7999.*time' >/dev/null")
+    node.expect("systemctl show -P MainPID serf", process)
+
+    node.run(f"rm /etc/serf/seed.json; kill -STOP {process}")
+    node.expect("journalctl -u serf | grep -c 'Watchdog timeout'", "1")
+    print("ok the watchdog spares a slow join, and ends an agent that hangs")
+
+
 def main() -> None:
     with image_and_network(__doc__) as package, ExitStack() as machines:
         nodes = [machines.enter_context(machine(f"web-{n}", {"serfdom.deb": package})) for n in (1, 2, 3)]
@@ -78,6 +105,9 @@ def main() -> None:
         nodes[2].run("systemctl stop serf")
         nodes[0].expect(f"{SERF} members -status=left | cut -d' ' -f1", "web-3")
         print("ok a stop is a leave")
+
+        check_failed_start(nodes[0])
+        check_watchdog(nodes[1])
 
 
 if __name__ == "__main__":

@@ -68,6 +68,12 @@ impl Suspended {
         }
     }
 
+    /// The next agent still gets the state, but binds its own sockets.
+    pub(super) fn close_sockets(&mut self) {
+        self.header.sockets.clear();
+        self.parcel.sockets.clear();
+    }
+
     /// The parcel with the current header.
     pub(super) fn parcel(&mut self) -> &Parcel {
         let bytes = &mut *self.parcel.bytes;

@@ -109,6 +109,8 @@ async fn run_agent(
 ) -> Result<u8, ProcessError> {
     // A restarted agent is a member already, so a signal must not end it at once.
     let signals = received.header.as_ref().map(Signals::after_restart).transpose()?;
+    // The watchdog keeps running during `serf restart`, and the next steps can block this thread.
+    systemd::postpone_watchdog(ready::START_EXTENSION).await;
     let config = start::configure(sources, log)?;
     if let Some(problem) = &received.problem {
         log::warn!(target: "agent", "starting without the state of the previous agent: {problem}");
@@ -120,6 +122,7 @@ async fn run_agent(
     let is_resumed = received.inheritance.handover.is_some();
     let (agent, Signals { signals, restarts }) =
         start::start(config, log, received.inheritance, signals).await?;
+    systemd::feed_watchdog();
 
     let reloader = Reloader::new(sources, agent.config());
     let mut process = Process { agent, signals, restarts, reloader, successor, log: log.clone() };
@@ -246,7 +249,10 @@ impl Process {
         self.log.release();
         let core = self.agent.core();
         core.restarts().set_phase(Phase::Preparing);
-        match OptionFuture::from(self.successor.as_ref().map(|successor| successor.check(core))).await {
+        let checked =
+            OptionFuture::from(self.successor.as_ref().map(|successor| successor.check(core))).await;
+        let is_next_broken = matches!(checked, Some(Err(Objection::Broken(_))));
+        match checked {
             Some(Err(Objection::NeedsStop(reason))) => {
                 console::print(Info, format!("Stopping without a pause: {reason}"));
                 let leaves = self.reloader.signal_settings().leave_on_interrupt;
@@ -261,6 +267,10 @@ impl Process {
         let has_data_dir = self.agent.config().node.data_dir.is_some();
         let values_wait = if has_data_dir { VALUES_WAIT } else { VOLATILE_VALUES_WAIT };
         let mut suspended = Suspended::of(self.agent, values_wait).await;
+        if is_next_broken {
+            // The manager would hold them while it repeats the start, and clients would wait instead of being refused.
+            suspended.close_sockets();
+        }
         let Err(error) = platform::restart::store(suspended.parcel()) else { return SUCCESS };
 
         log::warn!(target: "agent", "the next agent starts without the state of this one: {error}");

@@ -16,7 +16,7 @@ const ALONE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Longest wait with live peers. It suffices for the largest store on a slow link.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The manager allows the start this much more time, whatever the join has taken.
-const START_EXTENSION: Duration = Duration::from_secs(70);
+pub(super) const START_EXTENSION: Duration = Duration::from_secs(70);
 /// Time between two tests while the manager waits, and afterwards.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LATE_POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -103,10 +103,10 @@ impl Successor {
         }
 
         if core.rotations().is_under_way() {
-            return Err(Objection::Broken("a key rotation is under way: complete it first".to_owned()));
+            return Err(Objection::Busy("a key rotation is under way: complete it first"));
         }
         if core.is_stopping() {
-            return Err(Objection::Broken("the agent is stopping".to_owned()));
+            return Err(Objection::Busy("the agent is stopping"));
         }
         Ok(report.version)
     }

@@ -40,6 +40,9 @@ pub(super) enum Objection {
     /// It would start, but not as the same member.
     #[error("{0}: stop the agent, and start it again")]
     NeedsStop(String),
+    /// It would start, but this is a bad moment.
+    #[error("{0}")]
+    Busy(&'static str),
 }
 
 /// What the program on disk has found. A release only adds fields, with defaults.

@@ -1,11 +1,11 @@
 //! Start of the agent: the RPC socket, the banner, JSON logs, service manager notifications and errors.
 
-use std::net::{TcpListener, UdpSocket};
+use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::agents::{Agent, Program, cli};
 use crate::harness::wait::{WAIT_MAX, uninterrupted, until};
@@ -211,6 +211,12 @@ impl Manager {
         String::from_utf8_lossy(&buffer[..len]).trim_end().to_owned()
     }
 
+    fn discard_queued(&self) {
+        self.0.set_nonblocking(true).expect("it can be set");
+        while self.0.recv(&mut [0]).is_ok() {}
+        self.0.set_nonblocking(false).expect("it can be set");
+    }
+
     /// Receives messages up to and including one that begins with `start`.
     fn up_to(&self, start: &str) -> Vec<String> {
         let mut notifications = vec![self.next()];
@@ -282,8 +288,76 @@ fn watchdog_is_notified_repeatedly() {
     let manager = Manager::of(&mut agent);
     agent.environment.push(("WATCHDOG_USEC", "200000".into()));
     agent.start(&[]);
-    assert!(manager.next().starts_with("READY=1\n"));
+    manager.up_to("READY=1\n");
     (0..3).for_each(|_| drop(manager.up_to("WATCHDOG=1")));
+}
+
+/// With `Type=simple`, the watchdog runs from the start of the process. After `serf restart`, it has never stopped.
+#[test]
+fn watchdog_is_notified_while_a_seed_is_silent() {
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let with_seed = json!({"start_join": [silent.local_addr().expect("it is bound")]}).to_string();
+
+    for is_restart in [false, true] {
+        let mut agent = Agent::new(Program::Ours, "watched", &["-config-file=config.json", "-profile=wan"]);
+        let manager = Manager::of(&mut agent);
+        agent.environment.push(("WATCHDOG_USEC", "1000000".into()));
+        agent.write("config.json", if is_restart { "{}" } else { &with_seed });
+        agent.start(&[]);
+        if is_restart {
+            manager.up_to("READY=1\n");
+            agent.write("config.json", &with_seed);
+            agent.cli("restart", &["-timeout=1s"]);
+        }
+
+        manager.up_to("EXTEND_TIMEOUT_USEC=");
+        assert_eq!([manager.next(), manager.next()], ["WATCHDOG=1"; 2], "restart: {is_restart}");
+    }
+}
+
+#[test]
+fn watchdog_is_notified_while_a_stop_waits_for_a_handler() {
+    let handler = "-event-handler=user=touch started; while [ -e started ]; do sleep 0.1; done";
+    let mut agent = Agent::new(Program::Ours, "watched", &[handler]);
+    let manager = Manager::of(&mut agent);
+    agent.environment.push(("WATCHDOG_USEC", "1000000".into()));
+    agent.start(&[]);
+    assert!(agent.cli("event", &["-coalesce=false", "job"]).status.success());
+    until("the handler runs", || agent.path("started").exists().then_some(()));
+
+    agent.signal("-INT");
+    agent.wait_log("waiting for 1 running event handlers");
+    manager.discard_queued();
+    (0..2).for_each(|_| drop(manager.up_to("WATCHDOG=1")));
+
+    std::fs::remove_file(agent.path("started")).expect("it exists");
+    assert_eq!(agent.exit_code(), Some(0));
+}
+
+#[test]
+fn service_manager_gets_the_sockets_only_if_the_next_agent_would_start() {
+    for (config, is_kept) in [
+        ("{}", true),
+        ("{", false),
+        (r#"{"encrypt_key_file": "absent"}"#, false),
+        (r#"{"data_dir": "config.json"}"#, false),
+    ] {
+        let mut agent = Agent::new(Program::Ours, "paused", &["-config-file=config.json"]);
+        // An unread message holds its descriptors, as the store of systemd does.
+        let manager = Manager::of(&mut agent);
+        agent.write("config.json", "{}");
+        agent.start(&[]);
+        manager.up_to("READY=1\n");
+
+        agent.write("config.json", config);
+        agent.signal("-ALRM");
+        assert_eq!(agent.exit_code(), Some(0), "{config}");
+
+        for address in [&agent.rpc, &agent.gossip] {
+            assert_eq!(TcpStream::connect(address).is_ok(), is_kept, "{config}");
+        }
+        manager.up_to("FDSTORE=1\n");
+    }
 }
 
 #[test]

@@ -303,6 +303,8 @@ pub mod systemd {
         false
     }
     pub async fn ready(_: &serfdom::Serf, _: tokio::sync::watch::Receiver<String>) {}
+    pub async fn postpone_watchdog(_: std::time::Duration) {}
+    pub fn feed_watchdog() {}
     pub async fn reloading() {}
     pub async fn reloaded() {}
     pub async fn send(_: &str) {}

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use sd_notify::NotifyState;
-use serfdom::{Event, Events, NodeState, Serf};
+use serfdom::{Event, Events, Serf};
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
@@ -37,8 +37,8 @@ fn manager_socket() -> Option<OsString> {
     std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty())
 }
 
-/// Reports the end of the start. Afterwards the manager also receives the number of members and watchdog
-/// messages. `note` is the end of the status line.
+/// Reports the end of the start. Afterwards the manager also receives the number of members. `note` is the end of the
+/// status line.
 pub async fn ready(serf: &Serf, note: watch::Receiver<String>) {
     if !has_manager() {
         return;
@@ -48,12 +48,6 @@ pub async fn ready(serf: &Serf, note: watch::Receiver<String>) {
     let changes = serf.subscribe();
     send(&format!("READY=1\n{}", status(serf, &note))).await;
     tokio::spawn(report_status(serf.clone(), changes, note));
-
-    if let Some(limit) = sd_notify::watchdog_enabled()
-        && !limit.is_zero()
-    {
-        tokio::spawn(notify_watchdog(serf.clone(), limit));
-    }
 }
 
 async fn report_status(serf: Serf, mut changes: Events, mut note: watch::Receiver<String>) {
@@ -70,13 +64,27 @@ async fn report_status(serf: Serf, mut changes: Events, mut note: watch::Receive
     }
 }
 
-/// Sends two messages within each `limit`, until the node has shut down.
-async fn notify_watchdog(serf: Serf, limit: Duration) {
-    // A node that hangs blocks the call of `state`, so the manager gets no message.
-    while serf.state() != NodeState::Shutdown {
-        send("WATCHDOG=1").await;
-        sleep(limit / 2).await;
+fn watchdog_limit() -> Option<Duration> {
+    sd_notify::watchdog_enabled().filter(|limit| has_manager() && !limit.is_zero())
+}
+
+/// Keeps a running watchdog from expiring for this long, or until [`feed_watchdog`] begins.
+pub async fn postpone_watchdog(time: Duration) {
+    if watchdog_limit().is_some() {
+        send(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros())).await;
     }
+}
+
+/// Sends two messages within each period of the watchdog, until the process ends. The node runs on the same thread, so
+/// the messages stop if it hangs.
+pub fn feed_watchdog() {
+    let Some(limit) = watchdog_limit() else { return };
+    tokio::spawn(async move {
+        loop {
+            send("WATCHDOG=1").await;
+            sleep(limit / 2).await;
+        }
+    });
 }
 
 /// Reports the start of a reload.
