@@ -22,6 +22,12 @@ pub(crate) const KEY_FILE: &str = "tls_key_file";
 
 /// The first byte of a certificate, a key or a PKCS#12 archive in binary form.
 const DER_SEQUENCE: u8 = 0x30;
+/// The encoded object identifiers of P-256, of P-384, and of a curve that is given by its parameters instead of its name.
+const CURVES: [&[u8]; 3] = [
+    b"\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07",
+    b"\x06\x05\x2b\x81\x04\x00\x22",
+    b"\x06\x07\x2a\x86\x48\xce\x3d\x01\x01",
+];
 
 /// A chain and its key, as their files once had them.
 #[derive(Clone, Debug)]
@@ -63,12 +69,16 @@ pub enum CertificateError {
     NoCertificate(PathBuf),
     #[error("the first certificate in {} is not valid X.509 of version 3", .0.display())]
     InvalidCertificate(PathBuf),
+    #[error("the first certificate in {} has a critical extension that is not supported", .0.display())]
+    CriticalExtension(PathBuf),
     #[error("{} has no private key", .0.display())]
     NoKey(PathBuf),
     #[error("the key in {} is encrypted", .0.display())]
     EncryptedKey(PathBuf),
     #[error("the key in {} is invalid, or its type is not supported", .0.display())]
     UnsupportedKey(PathBuf),
+    #[error("the EC key in {} lacks its public part, as Java's keys do, or has an unusual encoding", .0.display())]
+    KeyEncoding(PathBuf),
     #[error("the key in {} does not match the first certificate in {}", .key.display(), .certificate.display())]
     Mismatch { certificate: PathBuf, key: PathBuf },
 }
@@ -80,10 +90,15 @@ impl CertificateError {
             Self::Read { setting, .. } | Self::Binary { setting, .. } | Self::Damaged { setting, .. } => {
                 setting
             }
-            Self::Swapped(_) | Self::NoCertificate(_) | Self::InvalidCertificate(_) => CERT_FILE,
-            Self::NoKey(_) | Self::EncryptedKey(_) | Self::UnsupportedKey(_) | Self::Mismatch { .. } => {
-                KEY_FILE
-            }
+            Self::Swapped(_)
+            | Self::NoCertificate(_)
+            | Self::InvalidCertificate(_)
+            | Self::CriticalExtension(_) => CERT_FILE,
+            Self::NoKey(_)
+            | Self::EncryptedKey(_)
+            | Self::UnsupportedKey(_)
+            | Self::KeyEncoding(_)
+            | Self::Mismatch { .. } => KEY_FILE,
         }
     }
 
@@ -97,10 +112,18 @@ impl CertificateError {
             Self::Swapped(_) => "exchange the values of 'tls_cert_file' and 'tls_key_file'",
             Self::NoCertificate(_) => "set a PEM file with the line -----BEGIN CERTIFICATE-----",
             Self::InvalidCertificate(_) => "issue it again, with a subjectAltName",
+            Self::CriticalExtension(_) => {
+                "issue it again with only keyUsage, extendedKeyUsage, basicConstraints and subjectAltName as critical; \
+                 `openssl x509 -text -in FILE` shows its extensions"
+            }
             Self::NoKey(_) => "set a PEM file with a line such as -----BEGIN PRIVATE KEY-----",
             Self::EncryptedKey(_) => "remove its passphrase with `openssl pkey -in FILE -out NEW_FILE`",
             Self::UnsupportedKey(_) => {
-                "use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits"
+                "use ECDSA with P-256 or P-384, Ed25519, or RSA (not RSA-PSS) with 2048, 3072 or 4096 bits and the exponent 65537"
+            }
+            Self::KeyEncoding(_) => {
+                "rewrite it with `openssl ec -conv_form uncompressed -param_enc named_curve -in FILE -out NEW_FILE`, \
+                 and issue the certificate again if it no longer matches"
             }
             Self::Mismatch { .. } => {
                 "set the key of this certificate; in a chain, the agent's certificate comes first"
@@ -123,11 +146,19 @@ pub(crate) fn load(cert_path: &Path, key_path: &Path) -> Result<Certificate, Cer
     let chain = cert_file.chain()?;
     let [not_before, not_after] = [0, u64::MAX].map(|time| nearest_valid_time(&chain[0], time));
 
+    let has_curve = |id: &&[u8]| key.secret_der().windows(id.len()).any(|bytes| bytes == *id);
+    let is_usable_curve = CURVES.iter().any(has_curve);
+
     let config = server_config(chain, key).map_err(|error| match error {
         Error::InconsistentKeys(_) => {
             CertificateError::Mismatch { certificate: cert_path.to_owned(), key: key_path.to_owned() }
         }
+        // rustls passes this error on as one of its parser, whose type it does not export.
+        Error::InvalidCertificate(cause) if format!("{cause:?}").contains("CriticalExtension") => {
+            CertificateError::CriticalExtension(cert_path.to_owned())
+        }
         Error::InvalidCertificate(_) => CertificateError::InvalidCertificate(cert_path.to_owned()),
+        _ if is_usable_curve => CertificateError::KeyEncoding(key_path.to_owned()),
         _ => CertificateError::UnsupportedKey(key_path.to_owned()),
     })?;
     Ok(Certificate {
@@ -313,6 +344,36 @@ mod tests {
 
         let error = error_of(cert, format!("{parameters}{key}"));
         assert!(error.is_none(), "{error:?}");
+    }
+
+    #[test]
+    fn key_without_its_public_part_is_not_blamed_for_its_type() {
+        // The PKCS#8 headers of keys that end after their private part.
+        let p256 = b"\x30\x41\x02\x01\x00\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\
+                     \x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x04\x27\x30\x25\x02\x01\x01\x04\x20";
+        let p384 = b"\x30\x4e\x02\x01\x00\x30\x10\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\
+                     \x06\x05\x2b\x81\x04\x00\x22\x04\x37\x30\x35\x02\x01\x01\x04\x30";
+
+        for key in [[&p256[..], &[1; 32]].concat(), [&p384[..], &[1; 48]].concat()] {
+            let error = error_of(pair().cert, block("PRIVATE KEY", &key));
+            assert!(matches!(error, Some(CertificateError::KeyEncoding(_))), "{error:?}");
+        }
+    }
+
+    #[test]
+    fn critical_extension_is_named_as_the_cause() {
+        let (certificate_policies, private) = ([2, 5, 29, 32], [1, 3, 9999, 1]);
+        for id in [certificate_policies, private] {
+            let mut extension = rcgen::CustomExtension::from_oid_content(&id, vec![0x30, 0]);
+            extension.set_criticality(true);
+            let mut parameters = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
+            parameters.custom_extensions.push(extension);
+            let key = rcgen::KeyPair::generate().expect("a key");
+            let cert = parameters.self_signed(&key).expect("a certificate");
+
+            let error = error_of(cert.pem(), key.serialize_pem());
+            assert!(matches!(error, Some(CertificateError::CriticalExtension(_))), "{error:?}");
+        }
     }
 
     #[test]
