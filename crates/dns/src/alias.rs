@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::net::IpAddr;
 
+use domain::base::iana::OptRcode;
 use domain::base::{Name, ToName};
 
 use crate::consul::lookup_in_all_domains;
@@ -15,8 +16,8 @@ use crate::zone::{Family, Zone};
 /// Most names and hosts that one query visits behind host names. Instances can name each other's services.
 const STEPS_MAX: usize = 4096;
 
-/// Returns the addresses of a name outside the zone, as far as they are known.
-pub(crate) type Outside<'a> = &'a mut dyn FnMut(&Name<Vec<u8>>) -> Vec<IpAddr>;
+/// Returns the addresses of a name outside the zone, or `None` if its lookup has failed or has not ended.
+pub(crate) type Outside<'a> = &'a mut dyn FnMut(&Name<Vec<u8>>) -> Option<Vec<IpAddr>>;
 
 /// Where a host name leads.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,11 +40,18 @@ pub(crate) struct Aliases<'a> {
     zone: &'a Zone,
     outside: Outside<'a>,
     steps_left: usize,
+    has_addresses: bool,
+    has_failed_lookup: bool,
 }
 
 impl<'a> Aliases<'a> {
     pub(crate) fn new(zone: &'a Zone, outside: Outside<'a>) -> Self {
-        Self { zone, outside, steps_left: STEPS_MAX }
+        Self { zone, outside, steps_left: STEPS_MAX, has_addresses: false, has_failed_lookup: false }
+    }
+
+    /// Whether the names so far have led to no address of any family, although one of them may have some.
+    pub(crate) fn are_unknown(&self) -> bool {
+        self.has_failed_lookup && !self.has_addresses
     }
 
     /// The host for a CNAME record: the first with addresses of the family, or else one that a resolver may find.
@@ -82,6 +90,8 @@ impl<'a> Aliases<'a> {
             }
         }
 
+        self.has_addresses |= !addresses.is_empty();
+
         // Each set has its own random order, which spreads the clients.
         let unique: HashSet<IpAddr> = addresses.into_iter().collect();
         Alias { place, addresses: unique.into_iter().collect() }
@@ -96,7 +106,10 @@ impl<'a> Aliases<'a> {
         let name: Name<Vec<u8>> = host.name(Naming::Native).to_canonical_name();
         let labels = text_labels(&name);
         if self.zone.domain_of(&labels).strip(&labels).is_none() {
-            addresses.extend((self.outside)(&name));
+            match (self.outside)(&name) {
+                Some(outside) => addresses.extend(outside),
+                None => self.has_failed_lookup = true,
+            }
             return Place::Outside;
         }
 
@@ -113,6 +126,7 @@ impl<'a> Aliases<'a> {
                 self.steps_left -= hosts.len();
                 found.append(&mut hosts);
             }
+            Err(OptRcode::SERVFAIL) => self.has_failed_lookup = true,
             _ => {}
         }
         Place::Zone

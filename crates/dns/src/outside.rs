@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use domain::base::Name;
 use futures_util::future::BoxFuture;
-use serfdom_client::resolve_host_port;
+use serfdom_client::{AddressError, resolve_host_port};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-/// Most names that are kept. A further one has no addresses until another expires.
+/// Most names that are kept. The addresses of a further one are unknown until another expires.
 const NAMES_MAX: usize = 4096;
 /// Most lookups at a time. Each takes a thread.
 const LOOKUPS_MAX: usize = 16;
@@ -38,12 +38,13 @@ pub(crate) struct OutsideNames {
     resolve: Resolve,
 }
 
-/// Returns the addresses of an absolute name, or none after an error.
-type Resolve = fn(String) -> BoxFuture<'static, Vec<IpAddr>>;
+/// Returns the addresses of an absolute name. The list is empty if the name has none, and `None` if the lookup fails.
+type Resolve = fn(String) -> BoxFuture<'static, Option<Vec<IpAddr>>>;
 
 #[derive(Clone)]
 struct Found {
-    addresses: Vec<IpAddr>,
+    /// `None` after a failure.
+    addresses: Option<Vec<IpAddr>>,
     at: Instant,
 }
 
@@ -66,8 +67,12 @@ impl OutsideNames {
         }
     }
 
-    /// The known addresses of a name. Adds its lookup to `awaited` if the query should wait for it.
-    pub(crate) fn addresses(&mut self, name: &Name<Vec<u8>>, awaited: &mut Vec<HostLookup>) -> Vec<IpAddr> {
+    /// The addresses of a name, or `None` if they are unknown. Adds its lookup to `awaited` if the query should wait for it.
+    pub(crate) fn addresses(
+        &mut self,
+        name: &Name<Vec<u8>>,
+        awaited: &mut Vec<HostLookup>,
+    ) -> Option<Vec<IpAddr>> {
         if self.purged_at.elapsed() >= REFRESH_AGE {
             self.purged_at = Instant::now();
             self.lookups.retain(|_, lookup| !lookup.has_result_of_age(EXPIRY_AGE));
@@ -80,12 +85,12 @@ impl OutsideNames {
             _ => {}
         }
 
-        let Some(lookup) = self.lookups.get(name) else { return Vec::new() };
-        let addresses = lookup.found().map(|found| found.addresses);
-        if addresses.is_none() && lookup.started_at.elapsed() < WAIT_MAX {
+        let lookup = self.lookups.get(name)?;
+        let found = lookup.found();
+        if found.is_none() && lookup.started_at.elapsed() < WAIT_MAX {
             awaited.push(lookup.clone());
         }
-        addresses.unwrap_or_default()
+        found?.addresses
     }
 
     fn start(&mut self, name: &Name<Vec<u8>>, previous: Option<Found>) {
@@ -109,18 +114,33 @@ impl OutsideNames {
             let addresses = resolve(name).await;
 
             // A short outage of the resolver must not take an instance out.
-            let is_recent = sender.borrow().as_ref().is_some_and(|last| last.at.elapsed() < EXPIRY_AGE);
-            if !addresses.is_empty() || !is_recent {
-                sender.send_replace(Some(Found { addresses, at: Instant::now() }));
+            let found = Found { addresses, at: Instant::now() };
+            let is_still_valid = |last: &Found| last.has_addresses() && last.at.elapsed() < EXPIRY_AGE;
+            if found.has_addresses() || !sender.borrow().as_ref().is_some_and(is_still_valid) {
+                sender.send_replace(Some(found));
             }
         });
     }
 }
 
-async fn resolve(name: String) -> Vec<IpAddr> {
+async fn resolve(name: String) -> Option<Vec<IpAddr>> {
     // The port is unused.
-    let found = resolve_host_port(&format!("{name}:1")).await.unwrap_or_default();
-    found.iter().map(SocketAddr::ip).collect()
+    match resolve_host_port(&format!("{name}:1")).await {
+        Ok(found) => Some(found.iter().map(SocketAddr::ip).collect()),
+        Err(AddressError::Lookup { problem, .. }) if !is_unknown_host(&problem) => None,
+        Err(_) => Some(Vec::new()),
+    }
+}
+
+/// Windows reports a name without addresses as WSAHOST_NOT_FOUND or WSANO_DATA, in the language of the machine.
+fn is_unknown_host(problem: &str) -> bool {
+    ["no such host", "(os error 11001)", "(os error 11004)"].iter().any(|text| problem.ends_with(text))
+}
+
+impl Found {
+    fn has_addresses(&self) -> bool {
+        self.addresses.as_ref().is_some_and(|addresses| !addresses.is_empty())
+    }
 }
 
 impl HostLookup {
@@ -153,7 +173,7 @@ mod tests {
     const IP: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
     /// The addresses after the lookup that a query starts.
-    async fn ask(names: &mut OutsideNames, name: &str) -> Vec<IpAddr> {
+    async fn ask(names: &mut OutsideNames, name: &str) -> Option<Vec<IpAddr>> {
         let name = name.parse().expect("a name");
         names.addresses(&name, &mut Vec::new());
         wait_for(vec![names.lookups[&name].clone()]).await;
@@ -164,22 +184,26 @@ mod tests {
     async fn silent_domain_leaves_threads_for_other_names() {
         let mut names = OutsideNames { resolve: |_| Box::pin(pending()), ..OutsideNames::new() };
         for number in 0..2 * LOOKUPS_MAX {
-            assert!(ask(&mut names, &format!("h{number}.silent.test")).await.is_empty());
+            assert!(ask(&mut names, &format!("h{number}.silent.test")).await.is_none());
         }
 
-        names.resolve = |_| Box::pin(ready(vec![IP]));
-        assert_eq!(ask(&mut names, "db.good.test").await, [IP]);
+        names.resolve = |_| Box::pin(ready(Some(vec![IP])));
+        assert_eq!(ask(&mut names, "db.good.test").await, Some(vec![IP]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn failed_lookup_keeps_the_addresses_until_they_expire() {
-        let mut names = OutsideNames { resolve: |_| Box::pin(ready(vec![IP])), ..OutsideNames::new() };
+        let mut names = OutsideNames { resolve: |_| Box::pin(ready(Some(vec![IP]))), ..OutsideNames::new() };
         ask(&mut names, "db.test").await;
-        names.resolve = |_| Box::pin(ready(Vec::new()));
+        names.resolve = |_| Box::pin(ready(None));
 
         advance(EXPIRY_AGE / 2).await;
-        assert_eq!(ask(&mut names, "db.test").await, [IP]);
+        assert_eq!(ask(&mut names, "db.test").await, Some(vec![IP]));
         advance(EXPIRY_AGE / 2).await;
-        assert!(ask(&mut names, "db.test").await.is_empty());
+        assert_eq!(ask(&mut names, "db.test").await, None);
+
+        names.resolve = |_| Box::pin(ready(Some(Vec::new())));
+        advance(REFRESH_AGE).await;
+        assert_eq!(ask(&mut names, "db.test").await, Some(Vec::new()));
     }
 }

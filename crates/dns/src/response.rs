@@ -179,6 +179,7 @@ impl Response<'_> {
             Err(code) => return code,
         };
 
+        let mut has_own_address = false;
         let written = match found {
             Lookup::Apex => self.push_apex(rtype),
             Lookup::NameServer => self.push_single_address(rtype, self.server),
@@ -195,6 +196,7 @@ impl Response<'_> {
                     && self.zone.have_host_names(&hosts, group);
                 let family = Family::of_type(rtype);
                 let needs_port = rtype == Rtype::SRV && naming == Naming::Native;
+                has_own_address = hosts.iter().any(|&id| self.zone.host(id).ip.is_some());
 
                 self.zone.retain_family(&mut hosts, family);
                 self.zone.withdraw_unreachable(&mut hosts, needs_port.then_some(port_name));
@@ -214,6 +216,16 @@ impl Response<'_> {
                 }
             }
         };
+
+        // An empty answer would say that there is no address, and clients would not try again. But an address of the other
+        // family is enough, because musl fails a whole lookup if one of its two queries fails.
+        if written.is_ok()
+            && self.answer.counts().ancount() == 0
+            && !has_own_address
+            && self.aliases.are_unknown()
+        {
+            return OptRcode::SERVFAIL;
+        }
 
         // Over TCP the client cannot get more, so the records that fit are the answer.
         let is_truncated = written.is_err() && self.transport != Transport::Tcp;

@@ -53,7 +53,7 @@ impl<'a> Selection<'a> {
         room: Range<usize>,
     ) -> Self {
         // Resolvers discard additional records of other domains, so an SRV answer never waits for them.
-        let mut no_addresses = |_: &Name<Vec<u8>>| Vec::new();
+        let mut no_addresses = |_: &Name<Vec<u8>>| None;
         let mut aliases = Aliases::new(zone, &mut no_addresses);
 
         let mut answer_end = room.start;

@@ -174,6 +174,23 @@ def host_names_resolve_through_unbound_and_dnsmasq():
             expect_status(f"@127.0.0.1 -p 8600 {outside}", "REFUSED")
 
 
+def failed_lookup_is_no_empty_answer():
+    write("unbound.conf", block("/etc/unbound/unbound.conf.d/serf.conf") + "server:\n port: 5301\n do-ip6: no\n root-hints: /etc/root.hints\n")
+    # Without a server to ask, dnsmasq refuses all other domains.
+    resolver = "dnsmasq -k --no-resolv --no-hosts --pid-file= -C /dev/null --listen-address=127.0.0.53 --bind-interfaces --local=/example.net/"
+
+    with running("dnsmasq", resolver), running("unbound", "unbound -d -c unbound.conf"):
+        expect_status("@127.0.0.53 gone.example.net", "NXDOMAIN")
+        for name, host, status in ("gone", "gone.example.net", "NOERROR"), ("failing", "failing.example.com", "SERVFAIL"):
+            register(name, host)
+            expect_status(f"@127.0.0.1 -p 8600 +norecurse {name}.service.serf", status)
+
+            # Unbound asks for addresses on its way to the SRV records.
+            expect(f"@127.0.0.1 -p 5301 {name}.service.serf SRV", [f"1 1 5432 {host}."])
+            expect(f"@127.0.0.1 -p 5301 _{name}._tcp.service.serf SRV", [f"1 1 5432 {host}."])
+            expect_status(f"@127.0.0.1 -p 5301 {name}.service.serf", status)
+
+
 def silent_resolver_delays_only_the_query_that_needs_it():
     def query(id, name):
         labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
@@ -188,6 +205,7 @@ def silent_resolver_delays_only_the_query_that_needs_it():
 
         first, second = client.recv(512), client.recv(512)
         assert (first[1], second[1]) == (1, 0) and b"\x04slow\x07example" in second, (first, second)
+        expect_status("@127.0.0.1 -p 8600 +norecurse slow.service.serf", "SERVFAIL")
 
 
 def systemd_resolved_asks_the_agent_only_for_its_domain():
@@ -252,6 +270,7 @@ def isolated(serf):
         bind_resolves_a_forward_zone_and_a_stub_zone,
         unbound_resolves_a_stub_zone,
         host_names_resolve_through_unbound_and_dnsmasq,
+        failed_lookup_is_no_empty_answer,
         silent_resolver_delays_only_the_query_that_needs_it,
         systemd_resolved_asks_the_agent_only_for_its_domain,
     ]:

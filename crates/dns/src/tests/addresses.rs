@@ -66,6 +66,32 @@ fn query_without_recursion_gets_no_alias() {
 }
 
 #[test]
+fn failed_lookup_is_a_server_failure_unless_an_address_is_known() {
+    let zone = zone(&[
+        "out 1 host=failing.test",
+        "gone 1 host=unknown.test",
+        "far 1 host=db.service.elsewhere.consul",
+        "mixed 1",
+        "mixed 2 id=mixed2 host=failing.test",
+        "both 1 host=known.test",
+        "both 2 id=both2 host=failing.test",
+    ]);
+    let cases = [
+        ("_out._tcp.service.serf A", "SERVFAIL"),
+        ("_out._tcp.service.consul AAAA", "SERVFAIL"),
+        ("far.service.serf A", "SERVFAIL"),
+        ("_gone._tcp.service.serf A", "NOERROR"),
+        ("out.service.serf A", "NOERROR failing.test."),
+        ("out.service.serf SRV", "NOERROR 1 1 1 failing.test"),
+        ("mixed.service.serf A", "NOERROR 10.0.0.1"),
+        ("mixed.service.serf AAAA", "NOERROR"),
+        ("_both._tcp.service.serf A", "NOERROR 192.0.2.1"),
+        ("_both._tcp.service.serf AAAA", "NOERROR"),
+    ];
+    assert_answers(&zone, &cases);
+}
+
+#[test]
 fn aliases_form_no_loop() {
     let zone = zone(&["own 1 host=own.service.consul", "x 1 host=y.service.serf", "y 1 host=x.service.serf"]);
     let cases = [

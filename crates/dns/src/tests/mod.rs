@@ -63,9 +63,13 @@ fn query(question: &str, edns_size: Option<u16>) -> Vec<u8> {
     message.finish()
 }
 
-/// A resolver that has one name.
-fn outside(name: &Name<Vec<u8>>) -> Vec<IpAddr> {
-    if name.to_string() == "known.test" { vec![[192, 0, 2, 1].into()] } else { Vec::new() }
+/// A resolver that has one name, and fails for another.
+fn outside(name: &Name<Vec<u8>>) -> Option<Vec<IpAddr>> {
+    match name.to_string().as_str() {
+        "known.test" => Some(vec![[192, 0, 2, 1].into()]),
+        "failing.test" => None,
+        _ => Some(Vec::new()),
+    }
 }
 
 fn ask(zone: &Zone, query: &[u8], transport: Transport) -> Message<Vec<u8>> {
