@@ -55,6 +55,9 @@ pub(crate) const CHECK: Shape = Object(&[
     ("ServiceName", Text),
     ("ServiceTags", List(&Text)),
     ("Type", Text),
+    ("Interval", Text),
+    ("Timeout", Text),
+    ("ExposedPort", Number),
     ("PeerName", Text),
 ]);
 
@@ -114,18 +117,42 @@ const PROXY: Shape = Object(&[
     ("DestinationServiceID", Text),
     ("LocalServiceAddress", Text),
     ("LocalServicePort", Number),
+    ("LocalServiceSocketPath", Text),
     ("Mode", Text),
     ("MeshGateway", MESH_GATEWAY),
-    ("Expose", Object(&[("Checks", Flag)])),
+    ("Expose", Object(&[("Checks", Flag), ("Paths", List(&EXPOSED_PATH))])),
     ("TransparentProxy", TRANSPARENT_PROXY),
     ("Upstreams", List(&UPSTREAM)),
+    ("AccessLogs", ACCESS_LOGS),
+    ("EnvoyExtensions", List(&ENVOY_EXTENSION)),
 ]);
+const EXPOSED_PATH: Shape = Object(&[
+    ("Path", Text),
+    ("Protocol", Text),
+    ("ListenerPort", Number),
+    ("LocalPathPort", Number),
+    ("ParsedFromCheck", Flag),
+]);
+const ACCESS_LOGS: Shape = Object(&[
+    ("Enabled", Flag),
+    ("DisableListenerLogs", Flag),
+    ("Type", Text),
+    ("Path", Text),
+    ("JSONFormat", Text),
+    ("TextFormat", Text),
+]);
+const ENVOY_EXTENSION: Shape =
+    Object(&[("Name", Text), ("Required", Flag), ("ConsulVersion", Text), ("EnvoyVersion", Text)]);
 const UPSTREAM: Shape = Object(&[
     ("DestinationType", Text),
     ("DestinationNamespace", Text),
+    ("DestinationPartition", Text),
+    ("DestinationPeer", Text),
     ("DestinationName", Text),
     ("Datacenter", Text),
     ("LocalBindAddress", Text),
     ("LocalBindPort", Number),
+    ("LocalBindSocketPath", Text),
+    ("LocalBindSocketMode", Text),
     ("MeshGateway", MESH_GATEWAY),
 ]);

@@ -91,6 +91,18 @@ fn damaged_expression_is_evaluated_or_refused_with_a_position() {
 }
 
 #[test]
+fn fields_of_later_versions_of_consul_are_empty() {
+    for text in [
+        "Checks.Interval == `` and Checks.Timeout != `1s` and Checks.ExposedPort == 0",
+        "Service.Proxy.LocalServiceSocketPath == `` and Service.Proxy.AccessLogs.Enabled == false",
+        "Service.Proxy.Expose.Paths is empty and Service.Proxy.EnvoyExtensions is empty",
+        "not Service.Proxy.Upstreams.DestinationPeer == a",
+    ] {
+        assert_eq!(evaluate(text), Ok(true), "{text}");
+    }
+}
+
+#[test]
 fn error_has_the_position_and_the_remedy() {
     for (text, wanted) in [
         (" ", "2: expected a condition"),
