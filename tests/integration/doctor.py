@@ -266,6 +266,20 @@ def clock_jumps(a, _):
 
 
 @case_without_hashicorp
+def peer_has_booted_in_1970(a, b):
+    [library] = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
+    b.start(f"LD_PRELOAD={library} FAKETIME='@1970-01-02 12:00:00' DONT_FAKE_MONOTONIC=1")
+    a.start()
+    a.run("./serf join 10.0.0.2")
+    for host in [a, b]:
+        until("the comparison of the clocks", lambda: "wrong-clock" in host.run("./serf doctor || true"))
+
+    a.doctor("", "wrong-clock: b (10.0.0.2:7946): Its system clock differs by -")
+    b.doctor("", "wrong-clock: a (10.0.0.1:7946): Its system clock shows 20")
+    a.lines += b.lines
+
+
+@case_without_hashicorp
 def nothing_answers(a, b):
     a.doctor("", "no-agent: 127.0.0.1:7373")
     a.start()

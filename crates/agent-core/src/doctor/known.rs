@@ -1,5 +1,7 @@
 //! The faults that follow from the state of the node, so that finding them takes no probe.
 
+use std::time::SystemTime;
+
 use serfdom::{Member, Name, Serf};
 use serfdom_client::remote::problems::Problem;
 use serfdom_discovery::locality::Locality;
@@ -92,7 +94,9 @@ pub(super) fn of_cluster(
 ) -> (Vec<Fault>, Vec<(Name, Fault)>) {
     let (common, of_roles) = trust::examine(serf, members);
     let status = serf.values().status();
-    let of_members = values::of_members(&status).chain(of_roles).map(|(name, fault)| (name.clone(), fault));
+    let of_members = values::of_members(&status, serf.name(), SystemTime::now())
+        .chain(of_roles)
+        .map(|(name, fault)| (name.clone(), fault));
 
     let minutes = FLAP_WINDOW.as_secs() / 60;
     let flaps = flapping.into_iter().map(|(name, outages)| (name, Fault::Flapping { outages, minutes }));

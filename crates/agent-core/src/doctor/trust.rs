@@ -22,8 +22,7 @@ pub(super) fn examine<'a>(serf: &Serf, members: &'a [Member]) -> (Vec<Fault>, Ve
     let Some(status) = serf.trust().status() else { return Default::default() };
 
     let recent = status.refusals.iter().filter(|(_, age)| *age <= REFUSAL_AGE_MAX).cloned();
-    let mut own: Vec<Fault> =
-        recent.map(|(text, age)| Fault::RefusedMessage { text, ago: age.as_secs() }).collect();
+    let mut own: Vec<Fault> = recent.map(|(text, age)| of_refusal(text, age.as_secs())).collect();
     if status.is_audit && status.invalid_values > 0 {
         own.push(Fault::UnsignedValues { count: status.invalid_values });
     }
@@ -60,6 +59,15 @@ pub(super) fn examine<'a>(serf: &Serf, members: &'a [Member]) -> (Vec<Fault>, Ve
     (own, of_members)
 }
 
+/// The node keeps only the text of a refusal, which ends with its error.
+fn of_refusal(text: String, ago: u64) -> Fault {
+    if text.ends_with("synchronize the clocks") {
+        Fault::RefusedForTime { text, ago }
+    } else {
+        Fault::RefusedMessage { text, ago }
+    }
+}
+
 fn beyond_role(serf: &Serf, verified: VerifiedMember) -> Option<Fault> {
     let VerifiedMember { member, role, omitted_tags, .. } = verified;
     let state = serf.member_states().get(member.name).ok().flatten().unwrap_or_default();
@@ -82,5 +90,21 @@ fn flag_for_tag(tag: &str) -> String {
     match tag.split_once('=') {
         Some((key, name)) if key.eq_ignore_ascii_case("service") => format!("-service={name}"),
         _ => format!("-tag={tag}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrong_clock_is_no_reason_to_revoke() {
+        let remedy = |error| of_refusal(format!("event of 'b' refused: {error}"), 1).problem(b"a", "").remedy;
+
+        for error in [TrustError::WrongTime(-7200), TrustError::BeforeStart, TrustError::Forgotten] {
+            let remedy = remedy(error);
+            assert!(remedy.contains("NTP") && !remedy.contains("revoke"), "{remedy}");
+        }
+        assert!(remedy(TrustError::BadSignature).contains("serf revoke"));
     }
 }

@@ -84,6 +84,7 @@ impl Fault {
         | Self::JoinFailing { error }
         | Self::Setup { error }
         | Self::RefusedMessage { text: error, .. }
+        | Self::RefusedForTime { text: error, .. }
         | Self::Containers { error, .. }
         | Self::ContainerLabels { error, .. } = &mut self
         {
@@ -191,7 +192,11 @@ faults! {
         "Do not suspend the machine, and let NTP adjust the clock gradually.";
     WrongClock { seconds: i64 }: "wrong-clock", "Its system clock differs by {seconds:+}s from the rest of \
         the cluster.",
-        "Correct the clock of its machine, and let NTP keep it right.";
+        "Run `date -u` on both sides, because the majority can be wrong too. Correct the wrong clocks, and let NTP \
+         keep them right.";
+    OthersClocksUnset { own: String, others: String }: "wrong-clock",
+        "Its system clock shows {own}, but the other members go by {others}, which can't be right.",
+        "Set the clocks of the other machines, and let NTP keep them right.";
     ForeignValues: "foreign-values", "Its shared values belong to another cluster, so none are exchanged with it.",
         "Run `serf kv status` on that node. {RESOLVE_FOREIGN}";
     Apart { members: usize }: "foreign-values",
@@ -220,6 +225,8 @@ faults! {
          need with `serf kv import`.";
     RefusedMessage { text: String, ago: u64 }: "refused", "A message failed its role check {ago}s ago: {text}.",
         "Invite the sender, or extend its role with `serf trust role`. If it was stolen, run `serf revoke`.";
+    RefusedForTime { text: String, ago: u64 }: "refused", "A message failed its time check {ago}s ago: {text}.",
+        "Compare `date -u` on both machines, and let NTP keep their clocks right. Then send it again.";
     UnsignedValues { count: usize }: "unsigned-values", "It has {count} value(s) that no role allows, so members without 'trust_audit' refuse them.",
         "Give all members their invitations, and then run `serf trust collect`.";
     AuditMode: "audit-mode", "It has 'trust_audit' set, so it obeys any machine that knows the gossip key.",

@@ -136,6 +136,7 @@ mod tests {
         let secret = || "hunter2".to_owned();
         for fault in [
             Fault::RefusedMessage { text: secret(), ago: 1 },
+            Fault::RefusedForTime { text: secret(), ago: 1 },
             Fault::UnfinishedRevocation { names: secret(), id: 1 },
             Fault::ExcludedInvitation { names: secret(), id: 1 },
             Fault::Unverified { reason: secret() },

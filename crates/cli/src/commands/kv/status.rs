@@ -167,7 +167,7 @@ pub(in crate::commands) fn problems(status: &Status) -> Vec<String> {
     for (member, seconds) in &status.wrong_clocks {
         let direction = if *seconds < 0 { "behind" } else { "ahead of" };
         problems.push(format!(
-            "the clock of {member} is {} s {direction} the cluster's. Correct it, for example with NTP",
+            "the clock of {member} is {} s {direction} the cluster's. Correct the side that is wrong, for example with NTP",
             seconds.unsigned_abs()
         ));
     }

@@ -125,7 +125,7 @@ fn check_clock(admin: &Admin, store: &values::Status) -> Result {
         peers.peek().is_some() && peers.all(|peer| clocks.get(&peer.name).is_some_and(is_far_off));
     if differs_from_all || clocks.get(&admin.status.node).is_some_and(is_far_off) {
         return Err("Nothing was collected, because the agent's clock differs from those of its peers. `serf kv status` \
-            shows by how much. Correct the clock, and try again.".into());
+            shows by how much. Correct the side that is wrong, and try again.".into());
     }
     Ok(())
 }
