@@ -4,6 +4,7 @@
 Usage, as root: debian_package.py PACKAGE.deb
 
 Needs the packages debootstrap, docker.io and serf. The first run builds a Debian 12 system in target/debian-base.
+Set DEBIAN_RELEASE=trixie for Debian 13.
 """
 
 import time

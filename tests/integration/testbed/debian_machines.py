@@ -1,4 +1,4 @@
-"""Debian 12 containers with systemd, for the tests of the package. The first use builds a system in target/debian-base."""
+"""Debian containers with systemd, for the tests of the package. The first use builds a system in target/debian-base."""
 
 import itertools
 import json
@@ -15,7 +15,8 @@ from pathlib import Path
 
 from harness import HASHICORP, TIMEOUT, UNAVAILABLE
 
-BASE = Path(__file__).resolve().parents[3] / "target/debian-base"
+RELEASE = os.environ.get("DEBIAN_RELEASE", "bookworm")
+BASE = Path(__file__).resolve().parents[3] / "target/debian-base" / RELEASE
 # The system already has the packages that all machines need.
 # debootstrap does not find the provider of logind for polkitd by itself.
 PACKAGES = ["systemd-sysv", "dbus", "adduser", "procps", "ufw", "nginx", "bind9-dnsutils", "curl", "polkitd", "libpam-systemd"]
@@ -105,7 +106,7 @@ def build_base():
     with tempfile.TemporaryDirectory(dir=BASE) as directory:
         # The mounts of debootstrap end with its namespace.
         run(f"""set -e; cd {shlex.quote(directory)}
-            unshare --mount debootstrap --variant=minbase --include={",".join(PACKAGES)} bookworm root
+            unshare --mount debootstrap --variant=minbase --include={",".join(PACKAGES)} {RELEASE} root
             chroot root sh -c 'apt-get update && apt-get download serf'
             mv root/serf_*.deb ../serf.deb
             rm -r root/var/cache/apt/archives/*.deb root/var/lib/apt/lists/* root/usr/share/locale/* root/usr/share/doc/*
