@@ -80,16 +80,20 @@ class Agent:
 
     def answers(self):
         """What the handlers of all members print for a query, which travels over UDP."""
-        responses = json.loads(self.command("query", "-format=json", "-timeout=2s", "name"))["Responses"]
+        responses = json.loads(self.command("query", "-format=json", "-timeout=2s", "name"))["Responses"] or {}
         return sorted(text.strip() for text in responses.values())
 
 
+def expect_view(agent, other, value):
+    until(f"the member list of {agent.name}", lambda: agent.status_of(other), "alive")
+    until(f"DNS on {agent.name}", agent.instances, 2)
+    until(f"a query from {agent.name}", agent.answers, ["a", "b"])
+    until(f"the value on {agent.name}", lambda: agent.command("kv", "get", "color").strip(), value)
+
+
 def expect_cluster(a, b, value):
-    for agent, other in (a, b), (b, a):
-        until(f"the member list of {agent.name}", lambda: agent.status_of(other), "alive")
-        until(f"DNS on {agent.name}", agent.instances, 2)
-        until(f"a query from {agent.name}", agent.answers, ["a", "b"])
-        until(f"the value on {agent.name}", lambda: agent.command("kv", "get", "color").strip(), value)
+    expect_view(a, b, value)
+    expect_view(b, a, value)
 
 
 def test(a, b):
