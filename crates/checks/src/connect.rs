@@ -10,6 +10,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
 use crate::target::is_ambiguous;
+use crate::url::without_zone;
 
 /// Time after which the next address is tried while an earlier one is still silent. curl has the same value.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(200);
@@ -52,6 +53,10 @@ pub(crate) async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
 /// `localhost` and the names below it have both loopback addresses (RFC 6761), unless the system has others
 /// for them.
 pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    // Go ignores the zone of an address that needs none, and the C library rejects it.
+    let bare = without_zone(host);
+    let host = if bare.parse().is_ok_and(|ip: Ipv6Addr| !ip.is_unicast_link_local()) { bare } else { host };
+
     let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
     let lookup = look_up(&address);
 
@@ -64,5 +69,16 @@ pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
     match timeout(LOCAL_LOOKUP_TIMEOUT, lookup).await {
         Ok(Ok(found)) if found.iter().any(|address| !loopback.contains(address)) => Ok(found),
         _ => Ok(loopback.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn zone_of_an_address_that_needs_none_is_ignored() {
+        let found = resolve("::1%lo", 80).await.expect("an address");
+        assert_eq!(found, [SocketAddr::from((Ipv6Addr::LOCALHOST, 80))]);
     }
 }

@@ -17,6 +17,7 @@ mod error;
 pub mod grpc;
 pub mod http;
 mod http2;
+mod punycode;
 pub mod request;
 mod response;
 pub mod settings;

@@ -8,6 +8,7 @@ use percent_encoding::{
 };
 
 use crate::dialect::Dialect;
+use crate::punycode::to_ascii;
 
 /// What a request line cannot have, besides all that is not ASCII.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ');
@@ -26,6 +27,8 @@ const ESCAPED_BY_GO: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b';')
     .remove(b'=')
     .remove(b'@');
+
+const INVALID_HOST: &str = "its host is invalid; write an ASCII name, an IPv4 address or [IPV6]";
 
 /// A valid `http` or `https` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,9 +84,9 @@ impl Url {
             None => (None, authority),
         };
 
-        let (host, port_text) = match address.strip_prefix(':') {
-            Some(port) if dialect == Dialect::Consul => ("localhost".to_owned(), port),
-            _ => split_address(address)?,
+        let (host, port_text) = match dialect {
+            Dialect::Native => split_address(address)?,
+            Dialect::Consul => split_like_go(address)?,
         };
         let port = if port_text.is_empty() { scheme.default_port() } else { parse_port(port_text)? };
 
@@ -180,22 +183,45 @@ fn split_scheme(text: &str) -> Result<(Scheme, &str), &'static str> {
     }
 }
 
+/// Like [`split_address`]. Go takes the port after the last colon, and the host with or without brackets, whatever its
+/// kind. The host may also be empty, or an international name.
+fn split_like_go(address: &str) -> Result<(String, &str), &'static str> {
+    let (written, port) = match address.rsplit_once(':') {
+        Some((host, port)) if !port.contains(']') => (host, port),
+        _ => (address, ""),
+    };
+    let host = written.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(written);
+
+    let strict = if host.is_empty() && !address.is_empty() {
+        "localhost".to_owned()
+    } else if host.contains(':') {
+        format!("[{host}]")
+    } else {
+        let decoded = percent_decode_str(host).decode_utf8().ok().filter(|name| !name.is_ascii());
+        decoded.and_then(|name| to_ascii(&name)).unwrap_or_else(|| host.to_owned())
+    };
+
+    match split_address(&strict)? {
+        (host, "") => Ok((host, port)),
+        // An escape has hidden a colon.
+        _ => Err(INVALID_HOST),
+    }
+}
+
 /// Returns the host, and the port or an empty text.
 fn split_address(address: &str) -> Result<(String, &str), &'static str> {
-    const INVALID: &str = "its host is invalid; write an ASCII name, an IPv4 address or [IPV6]";
-
     let Some(rest) = address.strip_prefix('[') else {
         let (host, port) = address.split_once(':').unwrap_or((address, ""));
         let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=".contains(&byte);
         if host.is_empty() || !host.bytes().all(is_valid) {
-            return Err(INVALID);
+            return Err(INVALID_HOST);
         }
         return Ok((host.to_owned(), port));
     };
 
-    let (host, rest) = rest.split_once(']').ok_or(INVALID)?;
-    let port = if rest.is_empty() { rest } else { rest.strip_prefix(':').ok_or(INVALID)? };
-    without_zone(host).parse::<Ipv6Addr>().map_err(|_| INVALID)?;
+    let (host, rest) = rest.split_once(']').ok_or(INVALID_HOST)?;
+    let port = if rest.is_empty() { rest } else { rest.strip_prefix(':').ok_or(INVALID_HOST)? };
+    without_zone(host).parse::<Ipv6Addr>().map_err(|_| INVALID_HOST)?;
 
     // A zone follows `%25`, or a bare `%`.
     let host = if host.ends_with("%25") { host.to_owned() } else { host.replacen("%25", "%", 1) };
@@ -270,6 +296,30 @@ mod tests {
         }
         for location in ["db:80/a", "mailto:a@db", "ftp://db", "http:///a"] {
             assert!(base.join(location).is_err(), "{location}");
+        }
+    }
+
+    #[test]
+    fn consul_check_takes_each_host_that_go_takes() {
+        for (address, host, port) in [
+            ("[127.0.0.1]:9998", "127.0.0.1", 9998),
+            ("u:p@[127.0.0.1]", "127.0.0.1", 80),
+            ("[web.test]:81", "web.test", 81),
+            ("[]:81", "localhost", 81),
+            (":81", "localhost", 81),
+            ("::1:81", "::1", 81),
+            ("fd00::2:81", "fd00::2", 81),
+            ("[fd00::2:81]", "fd00::2:81", 80),
+            ("[fe80::1%25lo]:", "fe80::1%lo", 80),
+            ("Bücher.test:81", "xn--bcher-kva.test", 81),
+            ("b%C3%BCcher.test", "xn--bcher-kva.test", 80),
+        ] {
+            let url = Url::parse(&format!("http://{address}/health"), Dialect::Consul).expect(address);
+            assert_eq!((url.host.as_str(), url.port), (host, port));
+        }
+        for address in ["", "[web", "web]:81", "[web]81", "[web:81]", "::1", "w%65b", "ü.a%3A1", "ü%0D%0A"]
+        {
+            assert!(Url::parse(&format!("http://{address}/"), Dialect::Consul).is_err(), "{address}");
         }
     }
 
