@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use serde_json::value::RawValue;
-use serfdom::text::json::cause;
+use serfdom::text::json::{cause, without_comments};
 use serfdom_discovery::check::service::Origin;
 use serfdom_discovery::definition::admission::check_size;
 use serfdom_support::text::printable;
@@ -39,6 +39,7 @@ pub struct InvalidFile {
 
 /// Reads one service, a list, or the `services` of a configuration. It checks only the keys and the forms of their values.
 pub fn decode(text: &str) -> Result<Vec<Definition>, InvalidFile> {
+    let text = &*without_comments(text);
     let mut lines = Lines { text, offset: 0, line: 1 };
     let mut definitions = Vec::new();
     for item in items(text)? {

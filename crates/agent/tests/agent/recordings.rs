@@ -50,8 +50,9 @@ fn start(directory: &Directory, config_text: &str) -> (String, Option<Config>) {
     (output, Some(config))
 }
 
-/// Intended differences, with the expected output. HashiCorp's agent reads these keys but ignores them.
-const DIFFERENT: [(&str, &str); 2] = [
+/// Intended differences, with the expected output. HashiCorp's agent rejects comments, and ignores the two keys.
+const DIFFERENT: [(&str, &str); 3] = [
+    ("comment", "Message Compression Enabled: true\n"),
     ("enable-compression-false", "Message Compression Enabled: false\n"),
     (
         "validate-node-names-bad",

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde_json::value::RawValue;
 use serde_json::{Deserializer, Value, json};
 use serfdom::text::Encoding;
-use serfdom::text::json::cause;
+use serfdom::text::json::{cause, has_only_comments, without_comments};
 use serfdom::{settings_table as table, text};
 use serfdom_support::files;
 use serfdom_support::text::{logged_name, nearest};
@@ -50,7 +50,11 @@ fn decode(collector: &mut Collector, path: &Path, content: &[u8]) {
         collector.report_source(Kind::Warning, &Location::File(path.into()), warning, "");
     }
 
-    let text = file.text.as_str();
+    if has_only_comments(&file.text) {
+        return;
+    }
+
+    let text = &*without_comments(&file.text);
     let mut input = Deserializer::from_str(text);
     let members = match members::read(&mut input) {
         Ok(members) => members,

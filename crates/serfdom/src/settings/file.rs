@@ -16,7 +16,7 @@ use crate::text::{self, json};
 pub(super) const FILE_MAX: u64 = 1 << 20;
 
 impl Settings {
-    /// Adds settings from a JSON object.
+    /// Adds settings from a JSON object, which may have comments with `//`, `#` and `/* */`.
     ///
     /// # Errors
     /// The text is not a JSON object, a key does not exist or needs the agent, or a value is invalid.
@@ -39,6 +39,11 @@ impl Settings {
 
     /// Adds a JSON object. Errors name the `source` of the text, or a key after its `prefix`.
     fn object(mut self, source: &str, prefix: &str, text: &str) -> Result<Self, SettingsError> {
+        if json::has_only_comments(text) {
+            return Ok(self);
+        }
+
+        let text = &*json::without_comments(text);
         let mut values = serde_json::Deserializer::from_str(text).into_iter::<Value>();
         let value = values.next().unwrap_or_else(|| serde_json::from_str(text));
         let object = match value.map_err(|error| SettingsError::new(source, json::describe(text, &error)))? {

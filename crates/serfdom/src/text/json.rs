@@ -1,5 +1,6 @@
-//! Names the cause of an error in JSON: a comment, a trailing comma, another format, and more.
+//! Removes the comments of JSON, and names the cause of an error: a trailing comma, another format, and more.
 
+use std::borrow::Cow;
 use std::iter::Peekable;
 use std::str::Chars;
 
@@ -10,8 +11,51 @@ pub const BACKSLASH: &str =
     r"a backslash begins an escape in JSON; write a Windows path as C:\\serf or C:/serf";
 
 const COMMENT: &str = "JSON has no comments; remove the comment";
+const OPEN_COMMENT: &str = "this comment does not end; add */";
 const PLACEHOLDER: &str = "a template placeholder was not filled in; replace it with its value";
 const TYPOGRAPHIC_QUOTES: &str = "JSON has no typographic quotes; replace them with \"";
+
+/// Replaces each character of a comment by a space, so that all else keeps its line and column. A comment runs from
+/// `#` or `//` to the end of its line, or from `/*` to `*/`. The text is borrowed if it has none.
+pub fn without_comments(text: &str) -> Cow<'_, str> {
+    let bytes = text.as_bytes();
+    let mut result = String::new();
+    let (mut at, mut copied, mut is_in_string) = (0, 0, false);
+
+    while at < bytes.len() {
+        let length = match bytes[at..] {
+            [b'\\', ..] if is_in_string => {
+                at += 2;
+                continue;
+            }
+            [b'#', ..] | [b'/', b'/', ..] if !is_in_string => {
+                text[at..].find(['\r', '\n']).unwrap_or(text.len() - at)
+            }
+            [b'/', b'*', ..] if !is_in_string => match text[at + 2..].find("*/") {
+                Some(inner) => inner + "/**/".len(),
+                // The parser reports it, with its place.
+                None => break,
+            },
+            _ => {
+                is_in_string ^= bytes[at] == b'"';
+                at += 1;
+                continue;
+            }
+        };
+
+        result.push_str(&text[copied..at]);
+        result.extend(text[at..at + length].chars().map(|it| if it == '\n' { it } else { ' ' }));
+        at += length;
+        copied = at;
+    }
+
+    if copied == 0 { text.into() } else { (result + &text[copied..]).into() }
+}
+
+/// Whether a text has comments and nothing else, as a file whose settings are all commented out.
+pub fn has_only_comments(text: &str) -> bool {
+    matches!(without_comments(text), Cow::Owned(rest) if trim(&rest).is_empty())
+}
 
 /// The message of the parser, followed by the [`cause`].
 pub fn describe(text: &str, error: &serde_json::Error) -> String {
@@ -25,7 +69,10 @@ pub fn cause(text: &str, error: &serde_json::Error) -> Option<&'static str> {
     }
 
     let parsed: usize = text.split_inclusive('\n').take(error.line().max(1)).map(str::len).sum();
-    other_format(text).or_else(|| first_mistake(&text[..parsed]))
+    match other_format(text).or_else(|| first_mistake(&text[..parsed]))? {
+        COMMENT if first_mistake(&without_comments(text)) == Some(COMMENT) => Some(OPEN_COMMENT),
+        cause => Some(cause),
+    }
 }
 
 /// Recognizes another format by its first line that is not a comment.
@@ -148,6 +195,8 @@ mod tests {
             ("/* a */ {}", "comments"),
             ("# a\n{}", "comments"),
             ("{\"a\": \"http://b/#\" // c\n}", "comments"),
+            ("/* a\n*/ {}", "comments"),
+            ("{ /* a\n}", "does not end"),
             ("[1,\r\n]", "trailing comma"),
             ("# a\n---\nb: c", "YAML"),
             ("tags:\n  a: b", "YAML"),
@@ -174,6 +223,19 @@ mod tests {
                 "{text}: {:?}",
                 cause_of(text)
             );
+        }
+    }
+
+    #[test]
+    fn comments_become_spaces_and_strings_stay() {
+        for (text, wanted) in [
+            ("1 # ä\"\r\n2 // /*\n3 //", "1     \r\n2      \n3   "),
+            ("1/* ä\n// */2/*/*/3", "1    \n     2     3"),
+            (r##""//\"#" "\\"#"##, r##""//\"#" "\\" "##),
+            (r#""\ä/*" "*/" / \"#, r#""\ä/*" "*/" / \"#),
+            ("# a\n/* b # c", "   \n/* b # c"),
+        ] {
+            assert_eq!(without_comments(text), wanted);
         }
     }
 

@@ -87,9 +87,16 @@ fn files_of_windows_give_the_result_of_the_clean_file() {
 }
 
 #[test]
+fn comments_are_skipped() {
+    let config = Config::from_json("# web\n{/* \"bind\": 1, */ \"bind\": \"[::1]:1\" // old\n}").unwrap();
+    assert_eq!(config.bind, "[::1]:1".parse().unwrap());
+    assert_eq!(Config::from_json("// {}").unwrap().bind, Config::from_json("{}").unwrap().bind);
+}
+
+#[test]
 fn errors_name_their_cause() {
     for (text, cause) in [
-        ("{\n// web\n}", "comment"),
+        ("{\n/* web\n}", "line 2 column 1: this comment does not end"),
         (r#"{"tags": {"a": "b",}}"#, "trailing comma"),
         ("node_name: a", "YAML"),
         (r#"{"bind": "tcp://10.0.0.1:7946"}"#, "URL"),
