@@ -57,6 +57,7 @@ pub(crate) fn check(command: &Command, words: &[Text], flags: &Flags) -> Result<
     check_arguments(command, words, flags)?;
 
     let mut notes = check_repeats(command, flags)?;
+    notes.extend(command.flags().filter_map(|flag| comma_note(flag, flags)));
     if let Some(word) = flags.flag_after_arguments().filter(|_| command.connects) {
         notes.push(format!("{word} follows an argument, so it is not parsed as a flag; put flags first."));
     } else if command.flag("payload-file").is_some() {
@@ -65,6 +66,13 @@ pub(crate) fn check(command: &Command, words: &[Text], flags: &Flags) -> Result<
         notes.extend(selector.map(|name| format!("-{name} is sent as the payload, and selects no members.")));
     }
     Ok(notes)
+}
+
+/// A name may contain a comma, so `-query=deploy,restart` is not split.
+fn comma_note(flag: Flag, flags: &Flags) -> Option<String> {
+    let Flag { name, kind: Kind::List, value: "PATTERN", .. } = flag else { return None };
+    let pattern = flags.list(&[name]).into_iter().find(|pattern| pattern.contains(','))?;
+    Some(format!("-{name}={pattern} is one pattern that contains a comma. For several, repeat -{name}."))
 }
 
 fn is_lenient(command: &Command, name: &str) -> bool {

@@ -109,6 +109,15 @@ impl Token {
         Ok(())
     }
 
+    /// The warning for `"deploy,restart"`. Keys are left out, because commas are common in them.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let mut names = self.service.iter().chain(&self.event).chain(&self.query);
+        let name = logged_name(names.find(|name| name.contains(','))?.as_bytes());
+        Some(format!(
+            "'{name}' is one name that contains a comma; to allow several, list each in its own quotes"
+        ))
+    }
+
     /// Whether this is the result of [`hash`] for its secret. The comparison takes constant time.
     pub fn has_hash(&self, hash: &str) -> bool {
         self.sha256.to_ascii_lowercase().as_bytes().ct_eq(hash.as_bytes()).into()

@@ -175,7 +175,7 @@ fn simulation_warns_of_doubtful_parts_of_a_configuration() {
 #[test]
 fn error_names_what_json_does_not_allow() {
     for (text, cause) in [
-        ("{\n // web\n \"node_name\": \"a\"}", "comments"),
+        ("{\n /* web\n \"node_name\": \"a\"}", "comment does not end"),
         (r#"{"tags": {"a": "b",}}"#, "trailing comma"),
         ("node_name: a\n", "YAML"),
         ("node_name = \"a\"\n", "TOML or HCL"),
@@ -193,6 +193,52 @@ fn error_names_what_json_does_not_allow() {
     expect(check_variable("SERF_CHECKS", "[{'name': 'a'}]"), 1, "single quotes");
     let key = format!("# production\n{}\n", KEYS[0]);
     expect(check(&[("key", key.as_bytes())], &[], &["-encrypt-file=key"]), 1, "comment");
+}
+
+#[test]
+fn comments_in_a_configuration_are_skipped_and_errors_keep_their_place() {
+    let text =
+        "# it's \"web\"\r\n{ // one\n\"tags\": /* two\n */ {\"url\": \"http://a/#b/*c*/\"} # three\n} // end";
+    let (code, output) = check_file(text);
+    assert!(!output.contains("warning"), "{output}");
+    expect((code, output), 0, r#"{"url":"http://a/#b/*c*/"}"#);
+
+    assert_eq!(check_file("// {\"node_name\": \"a\"}\n").0, 0);
+    expect(check_file("/* ä\n ö */ {\"nod_name\": 1}"), 1, "a.json:2:8:");
+    expect(check_file("/* ä\n ö */ {]"), 1, "a.json:2:8:");
+    expect(check_file("{\"node_name\": \"a\",\n// \"role\": \"b\"\n}"), 1, "trailing comma");
+    // The agent rewrites this file, which would drop the comment.
+    expect(check(&[("tags", b"{} // a")], &[], &["-tags-file=tags"]), 1, "no comments");
+}
+
+#[test]
+fn comments_in_a_file_of_services_are_skipped() {
+    let agent = InProcess::start("a", json!({}));
+    let register = |text: &str| {
+        agent.write("web.json", text);
+        let out = agent.cli("services", &["register", &agent.path("web.json").to_string_lossy()]);
+        (
+            out.status.code().expect("it exits"),
+            String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned(),
+        )
+    };
+
+    expect(register("// the shop\n{\"name\": \"web\", /* \"port\": 1, */ \"port\": 80}"), 0, "web");
+    expect(register("/*\n*/ [\n{\"name\": \"web\", \"port\": \"x\"}]"), 1, "web.json:3");
+}
+
+#[test]
+fn comma_in_a_right_gets_a_warning() {
+    let token =
+        |flag| Command::new(Program::Ours.path()).args(["token", "ci", flag]).output().expect("it runs");
+    let out = token("-query=deploy,restart");
+    assert!(out.status.success());
+    assert!(String::from_utf8_lossy(&out.stderr).contains("repeat -query"), "{out:?}");
+    assert!(token("-query=deploy").stderr.is_empty());
+
+    let entry = json!({"name": "ci", "sha256": "0".repeat(64), "event": ["deploy,restart"]});
+    let config = json!({"rpc_auth": TOKEN, "tokens": [entry]});
+    expect(check_file(config.to_string()), 0, "'deploy,restart' is one name");
 }
 
 #[test]

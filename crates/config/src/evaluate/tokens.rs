@@ -14,6 +14,8 @@ pub(super) fn evaluate(collector: &mut Collector, settings: &Settings) -> Vec<To
     for (index, token) in tokens.iter().enumerate() {
         if let Some(problem) = problem(token, &tokens[..index], &settings.rpc_auth) {
             collector.reject(&format!("tokens[{index}]"), format!("Invalid token: {problem}"), "");
+        } else if let Some(warning) = token.warning() {
+            collector.warn(&format!("tokens[{index}]"), warning);
         }
     }
     tokens
