@@ -1,6 +1,7 @@
 //! `serf kv`: reads and writes shared values.
 
 mod bulk;
+mod consul_list;
 mod history;
 mod import;
 mod read;

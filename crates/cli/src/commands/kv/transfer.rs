@@ -3,15 +3,14 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use base64ct::{Base64, Encoding};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use serfdom::DataDirError;
-use serfdom::text::{decode, json::describe, quote};
+use serfdom::text::json::{describe, without_comments};
+use serfdom::text::{decode, quote, trim};
 use serfdom_client::remote::values::{self, Value, describe_wait};
 
 use super::bulk::doubt;
-use super::{call_failed, optional_argument};
+use super::{call_failed, consul_list, optional_argument};
 use crate::commands::input::read_file_or_stdin;
 use crate::commands::{Failure, Result, connect_to_read, counted, info};
 use crate::flags::Flags;
@@ -20,23 +19,11 @@ use crate::output::{Output, escape_control};
 /// Maximum size of a file, in bytes. An export at the limits of a restore fits, even in UTF-16.
 const FILE_MAX: u64 = 512 << 20;
 
-const BARE_LIST: &str = "a bare list is treated as a Consul export, which has 'flags' and a base64 \
-    'value'; wrap any other list in {\"values\": [...]}";
-
 /// The file of `export` and `import`. It has no writers and no times, which the `import` of Serfdom 0.1 rejects.
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields, expecting = r#"an object such as {"values": [{"key": "a", "value": "b"}]}"#)]
 struct Document {
     values: Vec<Value>,
-}
-
-/// An item of `consul kv export`. It always has `flags`, unlike most lists with plain values that look like base64.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object with 'key', 'flags' and 'value'")]
-struct ConsulItem {
-    key: String,
-    flags: u64,
-    value: String,
 }
 
 pub(super) async fn export(flags: &Flags, out: &mut Output) -> Result {
@@ -105,33 +92,44 @@ fn print(values: Vec<Value>, out: &mut Output) {
     out.json(serde_json::to_string_pretty(&Document { values }).expect("all keys are strings"));
 }
 
-/// The values of a file, or of standard input if the path is `-`.
-pub(super) fn read_file(path: &str) -> Result<Vec<Value>> {
-    let file = decode(&read_file_or_stdin("values", path, FILE_MAX)?);
-    let values = parse(&file.text).map_err(|reason| {
-        escape_control(format!("Error reading the values in '{path}': {reason}; nothing was written"))
+/// The values of a file, or of standard input if the path is `-`. Unless a file has that name, the argument can also
+/// be `@FILE` or the list itself, as in `consul kv import`.
+pub(super) fn read_file(argument: &str) -> Result<Vec<Value>> {
+    let is_file = Path::new(argument).exists();
+    let (name, content) = if !is_file && is_list(argument) {
+        ("the argument".to_owned(), argument.into())
+    } else {
+        let path = argument.strip_prefix('@').filter(|_| !is_file).unwrap_or(argument);
+        (format!("'{path}'"), read_file_or_stdin("values", path, FILE_MAX)?)
+    };
+    let file = decode(&content);
+    drop(content);
+
+    let mut warnings = Vec::from_iter(file.warning().map(str::to_owned));
+    let values = parse(&without_comments(&file.text), &mut warnings).map_err(|reason| {
+        escape_control(format!("Error reading the values in {name}: {reason}; nothing was written"))
     })?;
 
-    if let Some(warning) = file.warning() {
-        info::warn(warning);
-    }
+    warnings.iter().for_each(|warning| info::warn(warning));
     Ok(values)
 }
 
+/// A section of TOML also begins with a bracket.
+fn is_list(text: &str) -> bool {
+    trim(text).strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with(['{', '[', ']']))
+}
+
 /// Checks the form of a file, and the limits of each key and value.
-fn parse(text: &str) -> Result<Vec<Value>, String> {
-    let start = serfdom::text::trim(text);
-    if start.is_empty() {
-        return Err("the file is empty (to delete all keys, run `serf kv delete -all`)".into());
+fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Vec<Value>, String> {
+    match trim(text) {
+        "" => return Err("the file is empty (to delete all keys, run `serf kv delete -all`)".into()),
+        // Go writes an empty list like this.
+        "null" => return Ok(Vec::new()),
+        _ if is_list(text) => return consul_list::parse(text, warnings).map_err(|error| error.to_string()),
+        _ => {}
     }
 
-    let is_list = start.strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with(['{', '[', ']']));
-    let values = if is_list {
-        parse_consul(text)?
-    } else {
-        serde_json::from_str::<Document>(text).map_err(|error| describe(text, &error))?.values
-    };
-
+    let values = serde_json::from_str::<Document>(text).map_err(|error| describe(text, &error))?.values;
     let mut keys = HashSet::new();
     if let Some(repeated) = values.iter().find(|value| !keys.insert(&value.key)) {
         return Err(format!("the key {} appears twice", quote(repeated.key.as_bytes())));
@@ -139,30 +137,17 @@ fn parse(text: &str) -> Result<Vec<Value>, String> {
     Ok(values)
 }
 
-fn parse_consul(text: &str) -> Result<Vec<Value>, String> {
-    let items: Vec<ConsulItem> =
-        serde_json::from_str(text).map_err(|error| format!("{} ({BARE_LIST})", describe(text, &error)))?;
-
-    let convert = |ConsulItem { key, flags, value }| {
-        if Base64::decode_vec(&value).is_err() {
-            return Err(format!("the value of {} is not base64 ({BARE_LIST})", quote(key.as_bytes())));
-        }
-        // The reader of the own format checks the limits.
-        let item = json!({"key": key, "flags": flags, "value_base64": value});
-        serde_json::from_value(item).map_err(|error| error.to_string())
-    };
-    items.into_iter().map(convert).collect()
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::commands::kv::COMMAND;
     use crate::commands::testing;
 
     #[test]
     fn example_is_imported_and_exported_unchanged() {
-        let values = parse(COMMAND.document).expect("a valid file");
+        let values = parse(COMMAND.document, &mut Vec::new()).expect("a valid file");
         assert_eq!(json!(Document { values }), testing::example(&COMMAND));
     }
 }

@@ -175,6 +175,63 @@ fn export_of_consul_is_imported_with_its_flags_and_folders() {
 }
 
 #[test]
+fn import_takes_what_consul_takes() {
+    let agent = InProcess::start("a", json!({}));
+    let response =
+        r#"[{"LockIndex": 0, "Key": "k", "Flags": 0, "Value": null, "CreateIndex": 5, "ModifyIndex": 5}]"#;
+
+    for (list, values, warning) in [
+        (r#"[{"key": "k", "value": "ZGIuZXhhbXBsZQ=="}]"#, "k\tdb.example\n", ""),
+        (response, "k\t\n", ""),
+        (r#"[{"key": "dir/"}, {"KEY": "k", "flags": null, "value": "YW\r\nJj\n"}]"#, "dir/\t\nk\tabc\n", ""),
+        (
+            r#"[{"key": "a", "value": "YR==", "namespace": "default"}, {"key": "b", "value": "////"}]"#,
+            "a\ta\nb\t\\xff\\xff\\xff\n",
+            "",
+        ),
+        (
+            r#"[{"key": "k", "value": "YQ=="}, {"key": "k", "value": "Yg=="}]"#,
+            "k\tb\n",
+            "the last value is used",
+        ),
+        (r#"[{"key": "k", "value": "YQ==", "flag": 1}]"#, "k\ta\n", r#"such as "flag", are ignored"#),
+        ("null", "", ""),
+    ] {
+        agent.write("list.json", list);
+        let out = run(&agent, &["import", "list.json"]);
+        assert!(out.status.success() && text(&out.stderr).contains(warning), "{list}: {out:?}");
+        assert_eq!(kv(&agent, &["list"]), values);
+        kv(&agent, &["delete", "-all"]);
+    }
+
+    agent.write("list.json", "// from Consul\n[{\"key\": \"a\", \"value\": \"YQ==\"}]");
+    kv(&agent, &["import", "@list.json"]);
+    kv(&agent, &["import", r#"[{"key": "b", "value": "Yg=="}]"#]);
+    assert_eq!(kv(&agent, &["list"]), "a\ta\nb\tb\n");
+}
+
+#[test]
+fn import_never_advises_to_store_base64_as_text() {
+    let agent = InProcess::start("a", json!({}));
+    let import = |second: &str| {
+        agent.write("list.json", &format!(r#"[{{"key": "a", "value": "YQ=="}}, {second}]"#));
+        text(&run(&agent, &["import", "list.json"]).stderr)
+    };
+
+    for (second, cause) in [
+        (r#"{"key": "b", "value": "Yg"}"#, r#"the value of "b" is not base64"#),
+        (r#"{"key": "b", "flags": "1"}"#, "write a whole number"),
+        (r#"{"key": "b", "valeu": "Yg=="}"#, r#""valeu" in place of 'value'"#),
+        (r#"{"key": "b", "namespace": "shop"}"#, "namespace"),
+        (r#"{"value": "Yg=="}"#, "item 2 of the list has no 'key'"),
+    ] {
+        let error = import(second);
+        assert!(error.contains(cause) && !error.contains("wrap"), "{second}: {error}");
+    }
+    assert_eq!(kv(&agent, &["list"]), "");
+}
+
+#[test]
 fn export_equals_the_import_across_several_requests_and_pages() {
     let agent = InProcess::start("a", json!({}));
     let mut values = vec![
