@@ -47,7 +47,8 @@ fn read_up_to(path: &Path, max: u64) -> Result<Vec<u8>, FileError> {
     file.take(max + 1).read_to_end(&mut content).map_err(FileError::of("read", path))?;
 
     if content.len() as u64 > max {
-        let source = io::Error::other(format!("the file is larger than {max} bytes"));
+        let source =
+            io::Error::new(io::ErrorKind::FileTooLarge, format!("the file is larger than {max} bytes"));
         return Err(FileError { step: "read", path: path.to_owned(), source });
     }
     Ok(content)

@@ -100,7 +100,7 @@ fn read_file(collector: &mut Collector, path: &Path) -> Option<Document> {
     let file = match files::read_text(path) {
         Ok(file) => file,
         // Consul's packages let only their own user read consul.hcl.
-        Err(error) if is_hcl(&whole) => {
+        Err(error) if is_hcl(&whole) && error.source.kind() != io::ErrorKind::FileTooLarge => {
             warn(collector, &whole, format!("all services and checks of this file are missing: {error}"));
             return None;
         }

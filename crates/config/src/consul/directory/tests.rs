@@ -160,3 +160,51 @@ fn unreadable_file_is_an_error_only_in_json() {
         assert!(collector.into_diagnostics()[0].to_string().contains(name));
     }
 }
+
+#[test]
+fn time_without_a_unit_gets_a_warning() {
+    let hcl = r#"service { name = "web" check { tcp = ":80" interval = 10 timeout = 0.5 } }"#;
+    let json = r#"{"check": {"id": "job", "ttl": 30000000000, "deregister_critical_service_after": 90, "timeout": 0}}"#;
+    let found = load(
+        &[("a.hcl", hcl), ("b.json", json)],
+        &[
+            "a.hcl:1:1: warning: service 'web': 'Interval' is 10 nanoseconds, because it has no unit",
+            "a.hcl:1:1: warning: service 'web': 'Timeout' is 0.5 nanoseconds",
+            "b.json:1:11: warning: check 'job': 'TTL' is 30000000000 nanoseconds",
+            "b.json:1:11: warning: check 'job': 'DeregisterCriticalServiceAfter' is 90 nanoseconds",
+        ],
+    );
+    assert_eq!(found.node_checks[0].1.ttl.to_std().as_secs(), 30);
+}
+
+#[test]
+fn only_a_tiny_time_without_a_unit_gets_a_remark_in_a_request() {
+    let check =
+        serde_json::json!({"Name": "a", "TCP": ":80", "Interval": 10_000_000_000_u64, "Timeout": 5000});
+    let mut remarks = Vec::new();
+    super::json::check_of_service(check, &mut remarks).expect("valid");
+    assert_eq!(remarks, [super::Remark::NoUnit { key: "Timeout", number: 5000.into() }]);
+}
+
+#[test]
+fn error_names_the_label_of_a_block() {
+    for (text, error) in [
+        (r#"service "web" { name = "web" }"#, "Invalid service: the service has the label 'web'"),
+        (
+            r#"service { name = "a" check "up" { ttl = "1m" } }"#,
+            "Invalid service: the check has the label 'up'",
+        ),
+        (r#"check "disk" { ttl = "1m" }"#, "Invalid check: the check has the label 'disk'"),
+        (r#"service { check { ttl = "1m" } }"#, "Invalid service: the service has no name"),
+    ] {
+        load(&[("a.hcl", text)], &[&format!("a.hcl:1:1: {error}")]);
+    }
+    let by_name = r#"{"services": {"db": {"port": 1}, "web": {"port": 2}}}"#;
+    load(&[("a.json", by_name)], &["a.json:1:14: Invalid service: the service has the label 'db'"]);
+}
+
+#[test]
+fn oversized_hcl_is_an_error_at_any_size() {
+    load(&[("a.hcl", &"#".repeat(5 << 20))], &["a.hcl:1:1: the file has more than"]);
+    load(&[("a.hcl", &"#".repeat(17 << 20))], &["a.hcl: read a.hcl: the file is larger than"]);
+}

@@ -2,15 +2,24 @@
 
 use std::num::NonZeroU32;
 
+use serfdom_discovery::check::service::Origin;
+
 use super::object::{Object, or_default};
-use super::rejection::{Rejection, Unsupported};
+use super::rejection::{Rejection, Remark, Unsupported};
 use crate::consul::check::ConsulCheck;
 
 const SWITCH: &str = "true or false";
 /// The keys that run a command in a shell or in a container.
 const COMMAND_KINDS: [&str; 2] = ["Script", "DockerContainerID"];
 
-pub(super) fn read(object: &mut Object) -> Result<ConsulCheck, Rejection> {
+pub(super) fn read(
+    object: &mut Object,
+    origin: Origin,
+    remarks: &mut Vec<Remark>,
+) -> Result<ConsulCheck, Rejection> {
+    object.reject_label("the check", origin)?;
+    object.review_times(origin, remarks);
+
     if let Some(key) = COMMAND_KINDS.into_iter().find(|key| object.has(key)) {
         return Err(Rejection::Command(key));
     }

@@ -4,6 +4,8 @@
 
 use serde_json::{Map, Value};
 
+use super::object::is_time;
+
 pub(super) fn service(value: Value) -> Value {
     let Value::Object(written) = value else { return value };
 
@@ -34,10 +36,16 @@ pub(super) fn plain(value: Value) -> Value {
         Value::Array(mut items) if items.iter().all(Value::is_object) => {
             plain(items.iter_mut().filter_map(Value::as_object_mut).flat_map(std::mem::take).collect())
         }
-        Value::Object(members) => members.into_iter().map(|(key, value)| (key, plain(value))).collect(),
+        Value::Object(members) => members.into_iter().map(plain_member).collect(),
         Value::Number(number) if number.is_f64() => number.as_f64().map(|number| number as i64).into(),
         other => other,
     }
+}
+
+/// `timeout = 0.5` would become 0, and get no warning.
+fn plain_member((key, value): (String, Value)) -> (String, Value) {
+    let is_fraction = is_time(&key) && value.as_f64().is_some_and(|time| time > 0.0 && time < 1.0);
+    if is_fraction { (key, value) } else { (key, plain(value)) }
 }
 
 fn elements(value: Value) -> Vec<Value> {

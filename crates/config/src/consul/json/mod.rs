@@ -62,7 +62,7 @@ fn single_check(
     remarks: &mut Vec<Remark>,
 ) -> Result<(Option<String>, ConsulCheck), Rejection> {
     let mut object = Object::of("the check", value)?;
-    let mut check = check::read(&mut object)?;
+    let mut check = check::read(&mut object, origin, remarks)?;
     let service = object.text("ServiceID")?;
     object.finish(remarks);
 

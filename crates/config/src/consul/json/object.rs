@@ -6,9 +6,18 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serfdom::duration::GoDuration;
 use serfdom::proto::trees::CollectTree;
+use serfdom_discovery::check::service::Origin;
 
 use super::rejection::{Rejection, Remark};
 use crate::consul::status::ConsulStatus;
+
+/// The keys that have a time.
+const TIMES: [&str; 4] = ["TTL", "Interval", "Timeout", "DeregisterCriticalServiceAfter"];
+/// The keys of services and checks that have an object.
+const BLOCKS: [&str; 9] =
+    ["Check", "Checks", "Connect", "Header", "Locality", "Meta", "Proxy", "TaggedAddresses", "Weights"];
+/// Clients in Go send times as nanoseconds. A number below this one, 10 ms, was probably meant in another unit.
+const NANOSECONDS_MIN: f64 = 1e7;
 
 /// The members of an object that are not read yet: the key as written and the value, by their folded key.
 pub(super) struct Object(BTreeMap<String, (String, Value)>);
@@ -98,6 +107,31 @@ impl Object {
         }
     }
 
+    /// Adds a remark for each time that is a bare number. Consul accepts those only in requests.
+    pub(super) fn review_times(&self, origin: Origin, remarks: &mut Vec<Remark>) {
+        let is_doubtful =
+            |time: f64| time > 0.0 && (origin == Origin::Configuration || time < NANOSECONDS_MIN);
+        for key in TIMES {
+            if let Some((_, Value::Number(number))) = self.0.get(&folded(key))
+                && number.as_f64().is_some_and(is_doubtful)
+            {
+                remarks.push(Remark::NoUnit { key, number: number.clone() });
+            }
+        }
+    }
+
+    /// Rejects `service "web" { ... }` in a file, which has all its keys one level too deep.
+    pub(super) fn reject_label(&self, what: &'static str, origin: Origin) -> Result<(), Rejection> {
+        let is_label = |(key, value): &(String, Value)| value.is_object() && !is_among(key, &BLOCKS);
+        let members: Vec<_> = self.0.values().filter(|(_, value)| !is_blank(value)).collect();
+        match members.first() {
+            Some((label, _)) if origin == Origin::Configuration && members.iter().copied().all(is_label) => {
+                Err(Rejection::Label { what, label: label.clone() })
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn status(&mut self) -> Result<Option<ConsulStatus>, Rejection> {
         let word = self.text("Status")?;
         if word.is_empty() {
@@ -146,6 +180,15 @@ pub(super) fn is_blank(value: &Value) -> bool {
         Value::Array(items) => items.is_empty(),
         Value::Object(members) => members.values().all(is_blank),
     }
+}
+
+pub(super) fn is_time(key: &str) -> bool {
+    is_among(key, &TIMES)
+}
+
+fn is_among(key: &str, keys: &[&str]) -> bool {
+    let key = folded(key);
+    keys.iter().any(|other| other.eq_ignore_ascii_case(&key))
 }
 
 fn folded(key: &str) -> String {

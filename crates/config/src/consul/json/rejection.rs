@@ -1,5 +1,6 @@
 //! What the agent answers to a definition that it cannot use, or can use only in part.
 
+use serde_json::Number;
 use serfdom_support::text::logged_name;
 
 /// A part of an accepted definition that has no effect.
@@ -18,6 +19,10 @@ pub enum Remark {
     NegativePort,
     #[display("checks have the same ID; only the last of them runs")]
     ReplacedCheck,
+    #[display(
+        "'{key}' is {number} nanoseconds, because it has no unit; write a time in quotes, such as \"10s\""
+    )]
+    NoUnit { key: &'static str, number: Number },
 }
 
 impl Remark {
@@ -27,7 +32,7 @@ impl Remark {
             Self::Tenant(key) => Some(Rejection::Tenant(key)),
             Self::MisnamedCheck(key) => Some(Rejection::MisnamedCheck(key.clone())),
             Self::Sidecar(_) => Some(Unsupported::Mesh.into()),
-            Self::Ignored(_) | Self::NegativePort | Self::ReplacedCheck => None,
+            Self::Ignored(_) | Self::NegativePort | Self::ReplacedCheck | Self::NoUnit { .. } => None,
         }
     }
 }
@@ -51,6 +56,11 @@ pub enum Rejection {
     NoStatus,
     #[error("{0} has no name; set 'Name'")]
     NoName(&'static str),
+    #[error(
+        "{what} has the label '{}', which Consul's format does not allow; remove it, and set 'name' in the block itself",
+        logged_name(.label.as_bytes())
+    )]
+    Label { what: &'static str, label: String },
     #[error("set 'Passing' in 'Weights' to a number from 1 to 65535")]
     NoWeight,
     #[error(

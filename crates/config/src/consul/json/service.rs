@@ -22,6 +22,7 @@ pub(super) fn read(
     remarks: &mut Vec<Remark>,
 ) -> Result<ConsulService, Rejection> {
     let mut object = Object::of("the service", value)?;
+    object.reject_label("the service", origin)?;
     let name = object.text("Name")?;
     let id = or_default(object.text("ID")?, || name.clone());
 
@@ -91,7 +92,7 @@ fn checks(
     let mut ids = BTreeSet::new();
     let mut checks = Vec::new();
     for (index, mut object) in written.into_iter().enumerate().rev() {
-        let mut check = check::read(&mut object)?;
+        let mut check = check::read(&mut object, origin, remarks)?;
         object.finish(remarks);
 
         let former_index = (index + moved) % count;
