@@ -9,6 +9,7 @@ use std::time::Duration;
 use serfdom::ConfigError;
 use serfdom::transport::BindError;
 use serfdom::trust::TrustError;
+use serfdom_agent_core::core::data_dir::remedy_if_denied;
 use serfdom_agent_core::core::local::error::TagsError;
 use serfdom_agent_core::core::trust::INVITE_ANEW;
 use serfdom_config::Diagnostic;
@@ -49,8 +50,8 @@ pub enum StartError {
     },
     /// The file with the registered services cannot be read, or has a newer format. The agent has not changed it.
     #[error(
-        "Failed to restore the services: {reason}\n    (restore a backup, or move {} away and register the services again)",
-        path.display()
+        "Failed to restore the services: {reason}\n    ({})",
+        file_remedy(reason, &format!("restore a backup, or move {} away and register the services again", path.display()))
     )]
     #[non_exhaustive]
     Services {
@@ -73,8 +74,8 @@ pub enum StartError {
     Join(serfdom::Error),
     /// The file that stores an exclusion of members cannot be read. The agent has not changed it.
     #[error(
-        "Failed to restore the exclusion of members: {reason}\n    (move {} away, and repeat `serf keys -rotate -exclude`)",
-        path.display()
+        "Failed to restore the exclusion of members: {reason}\n    ({})",
+        file_remedy(reason, &format!("move {} away, and repeat `serf keys -rotate -exclude`", path.display()))
     )]
     #[non_exhaustive]
     Exclusion {
@@ -110,6 +111,10 @@ pub enum LeaveError {
     /// No member that stays has confirmed the shared values of the node. It has tried to leave all the same.
     #[error("shared values may be lost, because no other member has confirmed them")]
     NotHandedOver,
+}
+
+fn file_remedy(reason: &str, otherwise: &str) -> String {
+    remedy_if_denied(reason).unwrap_or(otherwise).to_owned()
 }
 
 fn node_message(error: &serfdom::StartError) -> String {

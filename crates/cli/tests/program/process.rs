@@ -1,10 +1,12 @@
 //! The agent as an operating system process: orphans, the open file limit, permissions of files with secrets.
 
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
 use serfdom_testing::skip;
 
-use crate::agents::{Agent, Program};
+use crate::agents::{Agent, KEYS, Program};
 use crate::harness::wait::until;
 
 fn fire(agent: &Agent, name: &str) {
@@ -80,4 +82,31 @@ fn file_with_a_secret_that_all_users_can_read_causes_a_warning() {
     agent.before = "chmod 644 config.json && chmod 755 . && ";
     agent.start(&[]);
     agent.wait_log("==> Warning: all users of this machine can read config.json; ");
+}
+
+#[test]
+fn unreadable_stored_file_gets_the_advice_to_change_its_owner() {
+    // Without these capabilities, root has to obey the mode of a file too.
+    let limited = "setpriv --bounding-set=-dac_override,-dac_read_search";
+    let is_root = Command::new("id").arg("-u").output().expect("it runs").stdout == b"0\n";
+    if is_root
+        && !Command::new("sh").args(["-c", &format!("{limited} true")]).status().expect("a shell").success()
+    {
+        return skip("setpriv cannot drop the capabilities of root here");
+    }
+
+    for file in ["services.json", "services.log", "ring.exclusion"] {
+        let mut agent = Agent::new(Program::Ours, "a", &["-data-dir=.", "-keyring-file=ring"]);
+        agent.write("ring", &format!("[\"{}\"]", KEYS[0]));
+        agent.write(file, "{}");
+        fs::set_permissions(agent.path(file), Permissions::from_mode(0o000)).expect("a file");
+        if is_root {
+            agent.before = "exec setpriv --bounding-set=-dac_override,-dac_read_search \"$0\" \"$@\"; ";
+        }
+
+        agent.spawn(&[]);
+        assert_eq!(agent.exit_code(), Some(1));
+        let log = agent.log();
+        assert!(log.contains(file) && log.contains("chown") && !log.contains("away"), "{log}");
+    }
 }
