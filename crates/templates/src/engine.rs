@@ -8,6 +8,7 @@ use serfdom_discovery::tags::has_control_character;
 use serfdom_support::files;
 use serfdom_support::text::logged_name;
 
+use crate::doubts::Doubts;
 use crate::errors::describe;
 use crate::filters;
 use crate::functions::{Ask, Input, context};
@@ -15,8 +16,15 @@ use crate::limits::{LimitedOutput, OUTPUT_MAX, RECURSION_MAX};
 
 /// The input of the engine. Without a cluster, only the syntax is checked.
 pub(crate) type Job = (Source, Option<Input>);
-/// The output of the engine: the text, and whether it depends on round-trip times.
-pub(crate) type Rendered = (String, bool);
+
+/// The output of the engine.
+#[derive(Deserialize, Serialize)]
+pub(crate) struct Rendered {
+    pub(crate) text: String,
+    pub(crate) uses_round_trips: bool,
+    /// The probable mistakes, after the path of the template.
+    pub(crate) warning: Option<String>,
+}
 
 /// The text of a template.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -52,13 +60,14 @@ pub(crate) fn render(
     ask: Ask,
     steps: Option<u64>,
 ) -> Result<Rendered, String> {
-    let describe = |error| describe(&path, &error);
+    let doubts = Doubts::default();
+    let describe = |error| describe(&path, &error, doubts.describe());
     let engine = environment(steps).map_err(describe)?;
     let template = engine.template_from_named_str(&path, &text).map_err(describe)?;
 
     let mut output = LimitedOutput::default();
     if let Some(input) = cluster {
-        let rendered = template.render_captured_to(context(input, ask), &mut output);
+        let rendered = template.render_captured_to(context(input, ask, doubts.clone()), &mut output);
         if output.is_exceeded {
             return Err(format!("{path}: the result is larger than {} MiB", OUTPUT_MAX >> 20));
         }
@@ -67,7 +76,11 @@ pub(crate) fn render(
 
     let result = String::from_utf8(output.bytes).map_err(|error| format!("{path}: {error}"))?;
     let names = template.undeclared_variables(false);
-    Ok((result, names.contains("rtt") || names.contains("nearest")))
+    Ok(Rendered {
+        text: result,
+        uses_round_trips: names.contains("rtt") || names.contains("nearest"),
+        warning: doubts.describe().map(|doubts| format!("{path}: {doubts}")),
+    })
 }
 
 fn environment<'a>(steps: Option<u64>) -> Result<Environment<'a>, Error> {

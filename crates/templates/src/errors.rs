@@ -6,8 +6,9 @@ use serfdom_support::text::{nearest, printable};
 use crate::filters;
 use crate::limits::{RECURSION_MAX, STEPS_MAX};
 
-/// Describes an error in one line that starts with the file and the line.
-pub(crate) fn describe(path: &str, error: &Error) -> String {
+/// Describes an error in one line that starts with the file and the line. A doubt replaces the advice to add a default,
+/// which would only hide a misspelt field.
+pub(crate) fn describe(path: &str, error: &Error, doubt: Option<String>) -> String {
     let problem = match (error.kind(), error.detail()) {
         (ErrorKind::OutOfFuel, _) => "the template takes too many steps or too much memory".into(),
         (ErrorKind::InvalidOperation, Some(detail)) => detail.to_owned(),
@@ -15,7 +16,8 @@ pub(crate) fn describe(path: &str, error: &Error) -> String {
         (kind, None) => kind.to_string(),
     };
 
-    let hint = limit(error).or_else(|| remedy(error));
+    let doubt = doubt.filter(|_| error.kind() == ErrorKind::UndefinedError);
+    let hint = doubt.or_else(|| limit(error)).or_else(|| remedy(error));
     let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
     format!("{path}:{}: {}{hint}", error.line().unwrap_or(1), printable(&problem))
 }

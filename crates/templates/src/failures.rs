@@ -25,24 +25,39 @@ pub enum Step {
     Write,
     Check,
     Then,
+    /// No step has failed, but the template has a probable mistake.
+    Warning,
 }
 
 /// The result of the last update of a file. It is also the body of the call `templates-report`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Report {
     file: String,
-    pub(crate) failure: Option<Cause>,
+    failure: Option<Cause>,
+    /// Older agents ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-pub(crate) struct Cause {
+struct Cause {
     step: Step,
     error: String,
 }
 
 impl Report {
     pub fn new(file: &str, error: Option<&TemplateError>) -> Self {
-        Self { file: file.to_owned(), failure: error.map(Cause::of) }
+        Self { file: file.to_owned(), failure: error.map(Cause::of), warning: None }
+    }
+
+    /// A failure hides the warning.
+    #[must_use]
+    pub fn with_warning(self, warning: Option<String>) -> Self {
+        Self { warning, ..self }
+    }
+
+    pub(crate) fn is_clean(&self) -> bool {
+        self.failure.is_none() && self.warning.is_none()
     }
 }
 
@@ -92,7 +107,8 @@ impl Failures {
         let mut failures = self.at(reported);
         let is_replaced = |old: &Failure| old.renderer == renderer && old.file == file;
 
-        let Some(Cause { step, error }) = report.failure else {
+        let warning = report.warning.map(|error| Cause { step: Step::Warning, error });
+        let Some(Cause { step, error }) = report.failure.or(warning) else {
             failures.retain(|old| !is_replaced(old));
             return true;
         };
@@ -121,11 +137,11 @@ impl Failures {
         self.at(Instant::now()).clone()
     }
 
-    /// The oldest failure of each file. Several renderers can report the same path.
+    /// The oldest failure of each file, without warnings. Several renderers can report the same path.
     pub fn by_file(&self) -> Vec<(String, Step)> {
         let mut files: Vec<(String, Step)> = Vec::new();
         for failure in self.at(Instant::now()).iter() {
-            if files.iter().all(|(file, _)| *file != failure.file) {
+            if failure.step != Step::Warning && files.iter().all(|(file, _)| *file != failure.file) {
                 files.push((failure.file.clone(), failure.step));
             }
         }

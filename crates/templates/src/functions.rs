@@ -13,8 +13,9 @@ use serfdom_discovery::catalog::{RoundTrips, round_trip};
 use serfdom_discovery::locality::{Group, Locality};
 use serfdom_discovery::outages::withdrawn;
 use serfdom_discovery::selector::Selector;
-use serfdom_support::text::logged_name;
+use serfdom_support::text::{self, logged_name};
 
+use crate::doubts::{Doubt, Doubts, MEMBER_FIELDS};
 use crate::objects::{Instance, Member, is_on_a_member, placement, round_trip_to};
 use crate::query::{MemberRow, Query, Row, Text};
 
@@ -33,6 +34,7 @@ pub(crate) struct Input {
 /// Asks for each thing once, so that a template sees one version of it.
 struct Functions {
     ask: Ask,
+    doubts: Doubts,
     local: String,
     round_trips: RoundTrips,
     members: OnceLock<Result<Vec<Arc<Member>>, String>>,
@@ -40,9 +42,19 @@ struct Functions {
     results: Mutex<BTreeMap<Query, Option<Value>>>,
 }
 
-pub(crate) fn context(Input { local, node, round_trips, locality }: Input, ask: Ask) -> Value {
-    let functions =
-        Arc::new(Functions { ask, local, round_trips, members: OnceLock::new(), results: Mutex::default() });
+pub(crate) fn context(
+    Input { local, node, round_trips, locality }: Input,
+    ask: Ask,
+    doubts: Doubts,
+) -> Value {
+    let functions = Arc::new(Functions {
+        ask,
+        doubts,
+        local,
+        round_trips,
+        members: OnceLock::new(),
+        results: Mutex::default(),
+    });
     let node = node.map(|row| Value::from_dyn_object(functions.member(row)));
 
     let members = |only_available| {
@@ -76,7 +88,7 @@ pub(crate) fn context(Input { local, node, round_trips, locality }: Input, ask: 
 impl Functions {
     fn member(&self, row: MemberRow) -> Arc<Member> {
         let rtt = self.round_trip(&row);
-        Member::new(row, rtt)
+        Member::new(row, rtt, self.doubts.clone())
     }
 
     fn round_trip(&self, row: &MemberRow) -> Option<Duration> {
@@ -92,14 +104,30 @@ impl Functions {
         let all = all.as_ref().map_err(invalid)?;
         state.consume_fuel(all.len() as u64 / 4)?;
 
-        let pairs = tags.args().map(|key| Ok((key.to_owned(), text(&tags.get::<Value>(key)?)?)));
+        let pairs = tags.args().map(|key| Ok((key.to_owned(), self.text(key, &tags.get::<Value>(key)?)?)));
         let selector = Selector(pairs.collect::<Result<_, Error>>()?);
 
         let mut selected: Vec<_> =
             all.iter().filter(|it| selector.matches(&it.entry.tags)).cloned().collect();
+        if selected.is_empty() {
+            tags.args().for_each(|key| self.review_tag(key, all));
+        }
         withdraw_unreachable(&mut selected);
         selected.retain(|member| member.is_available || !only_available);
         Ok(selected.into_iter().map(Value::from_dyn_object).collect())
+    }
+
+    /// A pool may have no members yet, so only a key that looks like a mistake is doubtful.
+    fn review_tag(&self, key: &str, members: &[Arc<Member>]) {
+        if members.iter().any(|member| member.entry.tags.contains_key(key)) {
+            return;
+        }
+
+        let keys = members.iter().flat_map(|member| member.entry.tags.keys());
+        let meant = text::nearest(key, keys.map(String::as_str)).map(str::to_owned);
+        if meant.is_some() || key == "tag" || MEMBER_FIELDS.split(' ').any(|field| field == key) {
+            self.doubts.add(Doubt::MemberTag { key: key.to_owned(), meant });
+        }
     }
 
     /// The arguments are an optional name, the optional keyword `tag`, and the tags of the member as further keywords.
@@ -113,14 +141,14 @@ impl Functions {
         // An undefined name must not select all services.
         let name = match names {
             [] => None,
-            [name] => Some(text(name)?),
+            [name] => Some(self.text("name", name)?),
             _ => return Err(invalid("give one name, as in services(\"web\", tag=\"v2\")")),
         };
 
         let mut tag = None;
         let mut member_tags = Vec::new();
         for key in options.args() {
-            let value = text(&options.get(key)?)?;
+            let value = self.text(key, &options.get(key)?)?;
             match key {
                 "tag" => tag = Some(value),
                 _ => member_tags.push((key.to_owned(), value)),
@@ -132,7 +160,7 @@ impl Functions {
             let instance = |row| {
                 let Row::Instance(row) = row else { return None };
                 let rtt = self.round_trip(&row.member);
-                Some(Value::from_object(Instance::new(*row, rtt)))
+                Some(Value::from_object(Instance::new(*row, rtt, self.doubts.clone())))
             };
             Ok(Some(rows.into_iter().filter_map(instance).collect()))
         })?;
@@ -141,7 +169,7 @@ impl Functions {
 
     /// A missing key is an error, because filters would turn an undefined value into an empty text.
     fn value(&self, key: &Value, options: &Kwargs) -> Result<Value, Error> {
-        let key = text(key)?;
+        let key = self.text("key", key)?;
         let default: Option<Value> =
             if options.has("default") { Some(options.get("default")?) } else { None };
         options.assert_all_used()?;
@@ -161,7 +189,7 @@ impl Functions {
 
     /// The values below a prefix, by the rest of their keys.
     fn values(&self, prefix: &Value) -> Result<Value, Error> {
-        let prefix = text(prefix)?;
+        let prefix = self.text("prefix", prefix)?;
 
         let values = self.result(Query::Values { prefix: prefix.clone() }, |rows| {
             let mut pairs = Vec::new();
@@ -176,6 +204,22 @@ impl Functions {
             Ok(Some(Value::from_pairs(pairs)))
         })?;
         Ok(values.unwrap_or_default())
+    }
+
+    /// An argument as text.
+    fn text(&self, name: &str, value: &Value) -> Result<String, Error> {
+        let kind = match value.kind() {
+            ValueKind::Undefined => return Err(UndefinedError.into()),
+            // Jinja would print `True`.
+            ValueKind::Bool => return Ok(value.is_true().to_string()),
+            ValueKind::Seq | ValueKind::Iterable => "a list",
+            ValueKind::Map | ValueKind::Plain => "an object",
+            ValueKind::None => "none",
+            _ => return Ok(value.to_string()),
+        };
+
+        self.doubts.add(Doubt::Argument { name: name.to_owned(), kind });
+        Ok(value.to_string())
     }
 
     fn result(
@@ -240,16 +284,6 @@ fn only_local(locality: &Locality, list: &Value) -> Result<Vec<Value>, Error> {
         .collect_tree();
     items.retain(|(_, place)| in_use.get(&place.service).is_none_or(|group| place.group <= *group));
     Ok(items.into_iter().map(|(item, _)| item).collect())
-}
-
-/// An argument as text.
-fn text(value: &Value) -> Result<String, Error> {
-    match value.kind() {
-        ValueKind::Undefined => Err(UndefinedError.into()),
-        // Jinja would print `True`.
-        ValueKind::Bool => Ok(value.is_true().to_string()),
-        _ => Ok(value.to_string()),
-    }
 }
 
 fn utf8(key: &str, value: Text) -> Result<Value, Error> {

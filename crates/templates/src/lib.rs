@@ -10,6 +10,7 @@
 )]
 
 mod access;
+mod doubts;
 mod engine;
 mod errors;
 pub mod failures;
@@ -35,7 +36,7 @@ mod worker;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
@@ -166,7 +167,13 @@ impl TemplateSettings {
         let needs = self.needs.iter().map(|(selector, &count)| Ok((parse(selector)?, count)));
         let source = worker::load(&self.from).map_err(TemplateError::Render);
         let needs = needs.collect::<Result<_, String>>()?;
-        Ok(Template { source, needs, settings: self, leftovers_removed: Arc::new(Once::new()) })
+        Ok(Template {
+            source,
+            needs,
+            settings: self,
+            leftovers_removed: Arc::new(Once::new()),
+            warning: Arc::default(),
+        })
     }
 
     /// Whether `to` is this file.
@@ -214,6 +221,14 @@ pub struct Template {
     source: Result<Source, TemplateError>,
     needs: Vec<(Selector, usize)>,
     leftovers_removed: Arc<Once>,
+    warning: Arc<Mutex<Warning>>,
+}
+
+/// The probable mistakes in the last rendering of a template.
+#[derive(Debug, Default)]
+struct Warning {
+    text: Option<String>,
+    is_logged: bool,
 }
 
 /// Why a file is not up to date, or not in use.
@@ -282,7 +297,31 @@ impl Template {
             };
             worker::run((source, Some(input)), Some(snapshot)).map_err(TemplateError::Render)
         });
-        Ok(rendered.await.map_err(|panic| TemplateError::Render(panic.to_string()))??.0)
+        let rendered = rendered.await.map_err(|panic| TemplateError::Render(panic.to_string()))??;
+
+        let mut warning = self.last_warning();
+        if warning.text != rendered.warning {
+            *warning = Warning { text: rendered.warning, is_logged: false };
+        }
+        Ok(rendered.text)
+    }
+
+    /// The probable mistakes that the last rendering has met, such as a field that does not exist.
+    #[doc(hidden)]
+    pub fn warning(&self) -> Option<String> {
+        self.last_warning().text.clone()
+    }
+
+    /// Returns each warning once, for the log.
+    #[doc(hidden)]
+    pub fn new_warning(&self) -> Option<String> {
+        let mut warning = self.last_warning();
+        let was_logged = std::mem::replace(&mut warning.is_logged, true);
+        warning.text.clone().filter(|_| !was_logged)
+    }
+
+    fn last_warning(&self) -> MutexGuard<'_, Warning> {
+        self.warning.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     #[doc(hidden)]

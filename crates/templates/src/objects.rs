@@ -5,13 +5,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use minijinja::Value;
-use minijinja::value::{Enumerator, Object};
+use minijinja::value::{Enumerator, Object, ObjectRepr};
 use serfdom_discovery::locality::{Group, Locality, SITE_TAG, ZONE_TAG};
 use serfdom_discovery::outages::Outage;
 use serfdom_discovery::service::Service;
 use serfdom_discovery::tags::parse_port;
 use serfdom_support::text::{printable, rfc3339};
 
+use crate::doubts::{Doubt, Doubts};
 use crate::query::{InstanceRow, MemberRow};
 use crate::view::Entry;
 
@@ -23,6 +24,7 @@ pub(crate) struct Member {
     rtt: Option<Duration>,
     /// The tags are converted once, because nested loops read them very often.
     tags: OnceLock<Value>,
+    doubts: Doubts,
 }
 
 #[derive(Debug)]
@@ -33,16 +35,31 @@ pub(crate) struct Instance {
     is_available: bool,
 }
 
+/// The tags of an instance.
+#[derive(Debug)]
+struct TagList(Arc<Instance>);
+
 impl Member {
-    pub(crate) fn new(MemberRow { entry, outage }: MemberRow, rtt: Option<Duration>) -> Arc<Self> {
-        Arc::new(Self { is_available: entry.is_available(), entry, outage, rtt, tags: OnceLock::new() })
+    pub(crate) fn new(
+        MemberRow { entry, outage }: MemberRow,
+        rtt: Option<Duration>,
+        doubts: Doubts,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            is_available: entry.is_available(),
+            entry,
+            outage,
+            rtt,
+            tags: OnceLock::new(),
+            doubts,
+        })
     }
 }
 
 impl Instance {
-    pub(crate) fn new(row: InstanceRow, rtt: Option<Duration>) -> Self {
+    pub(crate) fn new(row: InstanceRow, rtt: Option<Duration>, doubts: Doubts) -> Self {
         let InstanceRow { member, service, status, is_available } = row;
-        Self { member: Member::new(member, rtt), service, status, is_available }
+        Self { member: Member::new(member, rtt, doubts), service, status, is_available }
     }
 }
 
@@ -99,7 +116,10 @@ impl Object for Member {
             "unreachable_reason" => printable(&self.outage.as_ref()?.reason).into(),
             "tags" => self.tags.get_or_init(|| Value::from_pairs(&entry.tags)).clone(),
             "endpoint" => endpoint(parse_port(entry.tags.get("port")?)?).into(),
-            key => endpoint(entry.port(key.strip_prefix("endpoint_")?)?).into(),
+            key => match key.strip_prefix("endpoint_") {
+                Some(name) => endpoint(entry.port(name)?).into(),
+                None => return self.doubts.missing(Doubt::MemberField, key),
+            },
         })
     }
 
@@ -124,11 +144,11 @@ impl Object for Instance {
             "port" => service.port().into(),
             "endpoint" => service.endpoint_on(ip).unwrap_or_else(|| service.address_on(ip)).into(),
             "weight" => service.weight.into(),
-            "tags" => service.tags.iter().map(|tag| tag.as_str()).collect(),
+            "tags" => Value::from_object(TagList(self.clone())),
             "meta" => Value::from_pairs(service.meta.iter()),
             "status" => self.status.as_str().into(),
             "available" => self.is_available.into(),
-            _ => return None,
+            key => return self.member.doubts.missing(Doubt::InstanceField, key),
         })
     }
 
@@ -145,5 +165,22 @@ impl Object for Instance {
             "status",
             "available",
         ])
+    }
+}
+
+impl Object for TagList {
+    fn repr(self: &Arc<Self>) -> ObjectRepr {
+        ObjectRepr::Seq
+    }
+
+    fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
+        match key.as_str() {
+            Some(key) => self.0.member.doubts.missing(Doubt::KeyInTagList, key),
+            None => Some(self.0.service.tags.get(key.as_usize()?)?.as_str().into()),
+        }
+    }
+
+    fn enumerate(self: &Arc<Self>) -> Enumerator {
+        Enumerator::Seq(self.0.service.tags.len())
     }
 }

@@ -34,8 +34,8 @@ impl TemplateReporter {
     }
 
     /// Sets the result of the last update.
-    pub fn set(&self, error: Option<&TemplateError>) {
-        self.latest.send_replace(Report::new(&self.file, error));
+    pub fn set(&self, error: Option<&TemplateError>, warning: Option<String>) {
+        self.latest.send_replace(Report::new(&self.file, error).with_warning(warning));
     }
 
     /// Sends that result once. Errors are ignored: older agents lack the call, and the file does not depend on it.
@@ -44,13 +44,13 @@ impl TemplateReporter {
         let _ = timeout(REPEAT_INTERVAL, send::<ReportTemplate>(client, &report)).await;
     }
 
-    /// Sends each new result over the current connection, and repeats a failure. It never ends.
+    /// Sends each new result over the current connection, and repeats a failure or a warning. It never ends.
     pub async fn run(&self, client: impl Fn() -> Client) {
         let mut results = self.latest.subscribe();
         loop {
             let is_new = timeout(REPEAT_INTERVAL, results.changed()).await.is_ok();
-            let is_failing = results.borrow().failure.is_some();
-            if is_new || is_failing {
+            let is_clean = results.borrow().is_clean();
+            if is_new || !is_clean {
                 self.send(&client()).await;
             }
         }

@@ -78,8 +78,7 @@ fn tell_parent(message: &FromWorker) -> io::Result<()> {
 /// Reads a template, and checks its syntax.
 pub(crate) fn load(path: &str) -> Result<Source, String> {
     let mut source = Source::read(path)?;
-    let (_, uses_round_trips) = run((source.clone(), None), None)?;
-    source.uses_round_trips = uses_round_trips;
+    source.uses_round_trips = run((source.clone(), None), None)?.uses_round_trips;
     Ok(source)
 }
 

@@ -205,6 +205,13 @@ def bad_value_in_serf_render(victim):
         victim.await_no_problem()
 
 
+@warning("template-mistake")
+def misspelt_field_in_a_template(victim):
+    write("n2/misspelt.j2", "{{ members() | map(attribute='hunter2') | join }}")
+    with victim.configured(templates=[{"from": "misspelt.j2", "to": "misspelt"}]):
+        yield
+
+
 @fault("handler-broken")
 def missing_handler(victim):
     with victim.configured(event_handlers=["user:ping=./handler hunter2"]):

@@ -57,7 +57,11 @@ impl NamedTemplates {
         let catalog = catalog.clone();
         let task = tokio::spawn(async move {
             let _guard = guard;
-            template.render(&*catalog).await
+            let rendered = template.render(&*catalog).await;
+            if let Some(warning) = template.new_warning() {
+                log::warn!(target: "agent.template", "{warning}");
+            }
+            rendered
         });
 
         let rendered = task.await?;

@@ -8,7 +8,14 @@ use crate::problems::Fault;
 pub(crate) fn fault_of(failure: Failure) -> Fault {
     let Failure { renderer, file, step, error, .. } = failure;
 
+    let place = match &renderer {
+        Renderer::Agent => String::new(),
+        Renderer::Client { token: None } => " in `serf render`".to_owned(),
+        Renderer::Client { token: Some(token) } => format!(" in `serf render` with the token '{token}'"),
+    };
+
     let remedy = match step {
+        Step::Warning => return Fault::TemplateMistake { file, place, error },
         Step::Join => "Check the join addresses, and start another member.".to_owned(),
         Step::Needs => "`serf services` and `serf members` show what is out of service.".to_owned(),
         Step::Render => "Fix that, and reload if you change the template.".to_owned(),
@@ -20,11 +27,6 @@ pub(crate) fn fault_of(failure: Failure) -> Fault {
         Step::Then => "The program that reads the file may still be using the old version. Try the command \
             yourself, as the same user."
             .to_owned(),
-    };
-    let place = match renderer {
-        Renderer::Agent => String::new(),
-        Renderer::Client { token: None } => " in `serf render`".to_owned(),
-        Renderer::Client { token: Some(token) } => format!(" in `serf render` with the token '{token}'"),
     };
 
     Fault::TemplateFailing { file, place, error: error.trim_end_matches('.').to_owned(), remedy }

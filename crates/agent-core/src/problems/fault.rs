@@ -65,6 +65,7 @@ impl Fault {
             | Self::CertificateExpiring { .. }
             | Self::OpenCommandPort { .. }
             | Self::Setup { .. }
+            | Self::TemplateMistake { .. }
             | Self::HandlerFailing { .. }
             | Self::HandlerSlow
             | Self::HandlerStuck { .. }
@@ -78,6 +79,7 @@ impl Fault {
     /// The fault as other members and limited tokens see it. An error can quote a file, a value or a command.
     pub(crate) fn without_secrets(mut self) -> Self {
         if let Self::TemplateFailing { error, .. }
+        | Self::TemplateMistake { error, .. }
         | Self::ReloadRejected { error }
         | Self::NextStartFails { error }
         | Self::RestartFailed { error }
@@ -258,6 +260,8 @@ faults! {
         "If they are right, run `serf trust role {role} -add` with {flags}.";
     TemplateFailing { file: String, place: String, error: String, remedy: String }: "template-failing",
         "The template for {file} fails{place}: {error}.", "{remedy}";
+    TemplateMistake { file: String, place: String, error: String }: "template-mistake",
+        "The template for {file}{place} probably leaves something out: {error}.", "Correct the template, and reload it.";
     DataDir { problem: String }: "data-dir", "Its data directory has a fault: {problem}.",
         "Run `serf doctor` again afterwards.";
     WriteFailed { what: &'static str, error: String }: "write-failed", "It cannot store {what}: {error}.",

@@ -183,7 +183,8 @@ impl Shared {
         let file = &template.settings.to;
         // A reload may have removed the template and its metrics during the update.
         if self.files.borrow().contains(file) {
-            self.failures.record(Renderer::Agent, Report::new(file, outcome.as_ref().err()));
+            let report = Report::new(file, outcome.as_ref().err()).with_warning(template.warning());
+            self.failures.record(Renderer::Agent, report);
             self.telemetry.count(|agent| {
                 let attempts = agent.templates.entry(file.clone()).or_default();
                 attempts.record(outcome.is_err(), outcome.is_err());
@@ -191,6 +192,10 @@ impl Shared {
                     attempts.record_update();
                 }
             });
+        }
+
+        if let Some(warning) = template.new_warning() {
+            log::warn!(target: TARGET, "{warning}");
         }
 
         let level = match outcome {

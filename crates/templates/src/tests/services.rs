@@ -11,6 +11,7 @@ use serfdom_discovery::service::CheckResult;
 use serfdom_discovery::testing::{catalog_with_outages, locality, node, outages};
 
 use super::Fixture;
+use crate::doubts::{INSTANCE_FIELDS, MEMBER_FIELDS};
 use crate::outages::Outages;
 use crate::view::Catalog;
 use crate::{Cluster, SharedState, Snapshot, TemplateError, list_announcements};
@@ -225,4 +226,54 @@ async fn list_of_values_omits_the_empty_keys_of_folders() {
     shop.state.values = Ok(Arc::new(texts.map(|(key, text)| (key.to_owned(), Some(text.into()))).into()));
 
     assert_eq!(shop.render("{{ kv_list('app/') | join(' ') }}").await.expect("it renders"), "db/host full/");
+}
+
+#[tokio::test]
+async fn mistake_that_empties_a_list_gets_a_warning() {
+    for (expression, wanted) in [
+        ("services('web') | selectattr('Port')", "instances have no field 'Port' (did you mean 'port'?)"),
+        ("services('web') | map(attribute='address')", "no field 'address' (did you mean 'addr'?)"),
+        ("services('web') | selectattr('healthy')", "no field 'healthy' (they have name, id, "),
+        ("services('web') | map(attribute='node.Name')", "members have no field 'Name'"),
+        ("services('web') | selectattr('tags.v2')", "a list without the key 'v2'"),
+        ("services('web', tag=['v2'])", "the argument 'tag' is a list"),
+        ("all_services('web', tag=none)", "the argument 'tag' is none"),
+        ("services(['web', 'api'])", "the argument 'name' is a list"),
+        ("members(dc={'a': 1})", "the argument 'dc' is an object"),
+        ("members(servce='web')", "no member has the tag 'servce' (did you mean 'service'?)"),
+        ("members(status='alive')", "no member has the tag 'status'"),
+        ("kv_list(['flags/'])", "the argument 'prefix' is a list"),
+    ] {
+        let template = &Fixture::new(&format!("{{{{ {expression} | join }}}}"), json!({})).group[0];
+        assert_eq!(template.render(&Shop::new()).await.as_deref(), Ok(""), "{expression}");
+
+        let warning = template.new_warning().expect(expression);
+        assert!(warning.contains(wanted), "{expression}: {warning}");
+        template.render(&Shop::new()).await.expect(expression);
+        assert_eq!((template.new_warning(), template.warning()), (None, Some(warning)));
+    }
+}
+
+#[tokio::test]
+async fn fields_that_exist_get_no_warning_even_without_a_value() {
+    let text = format!(
+        "{{% set s = services('web', tag='v2')[0] %}}\
+         {{% for f in '{INSTANCE_FIELDS}'.split() if s[f] %}}{{% endfor %}}\
+         {{% for f in '{MEMBER_FIELDS} endpoint_admin'.split() if node[f] %}}{{% endfor %}}\
+         {{{{ [s.meta.x, node.tags.x, s.tags[5], s.get('port')] | join }}}} \
+         {{{{ members(role='db', port=80) | length }}}} {{{{ s.items() | length }}}} \
+         {{{{ s.tags + ['a'] }}}} {{{{ s.tags | tojson }}}} {{{{ s.tags[-1] }}}} {{{{ s.tags.count('v2') }}}} \
+         {{{{ 1 if s.tags == ['v2'] and 'v2' in s.tags }}}}"
+    );
+    let template = &Fixture::new(&text, json!({})).group[0];
+
+    let wanted = Shop::new().render("80 0 10 {{ ['v2', 'a'] }} [\"v2\"] v2 1 1").await.expect("valid");
+    assert_eq!(template.render(&Shop::new()).await, Ok(wanted));
+    assert_eq!(template.warning(), None);
+}
+
+#[tokio::test]
+async fn error_for_a_misspelt_field_advises_no_default() {
+    let error = Shop::new().render("{{ services('web')[0].Port }}").await.expect_err("undefined").to_string();
+    assert!(error.contains("did you mean 'port'?") && !error.contains("default"), "{error}");
 }

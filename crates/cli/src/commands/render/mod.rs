@@ -73,7 +73,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         if template.awaits_join(&agent) {
             require_complete(&agent.catalog())?;
         }
-        return template.render(&agent).await.map(|text| out.text(text)).map_err(failed("Error"));
+        out.text(template.render(&agent).await.map_err(failed("Error"))?);
+        template.warning().inspect(|warning| info::warn(warning));
+        return Ok(());
     }
     let code = u8::from(flags.is_on("once"));
     let mut terminate = listen_for(SignalKind::Terminate).map_err(failed("Error waiting for signals"))?;
@@ -94,7 +96,7 @@ async fn start(flags: &Flags, prints: bool) -> Result<(Template, RemoteAgent)> {
 /// Under a service manager, only its journal would have this error.
 async fn report_failed_start(flags: &Flags, error: &str) {
     let reporter = TemplateReporter::new(&flags.text("to"));
-    reporter.set(Some(&as_template_error(error)));
+    reporter.set(Some(&as_template_error(error)), None);
 
     if let Ok(Ok(client)) = timeout(PROBE_INTERVAL, reconnect(flags)).await {
         reporter.send(&client).await;
@@ -108,6 +110,7 @@ fn as_template_error(message: &str) -> TemplateError {
 async fn write(group: [Template; 1], agent: &RemoteAgent, flags: &Flags, out: &mut Output) -> Result {
     if flags.is_on("once") {
         let outcome = update(&group, agent).await.remove(0);
+        group[0].warning().inspect(|warning| info::warn(warning));
         let text = group[0].describe(&outcome);
         return outcome.map(|_| out.line(&text)).map_err(|_| failed("Error")(text));
     }
@@ -131,7 +134,10 @@ async fn keep_up_to_date(
     loop {
         let (changed, changes) = watch::channel(());
         let follow = follow(&group, agent, changes, |template, outcome, is_news| {
-            reporter.set(reload_error.as_ref().or_else(|| outcome.as_ref().err()));
+            reporter.set(reload_error.as_ref().or_else(|| outcome.as_ref().err()), template.warning());
+            if let Some(warning) = template.new_warning() {
+                log_error(&format!("warning: {warning}"));
+            }
             match outcome {
                 _ if !is_news => {}
                 Ok(_) => out.line(with_time(&template.describe(outcome))),

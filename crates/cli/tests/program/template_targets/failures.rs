@@ -84,6 +84,39 @@ fn bad_value_in_serf_render_is_reported_also_after_a_restart_of_the_agent() {
 }
 
 #[test]
+fn misspelt_field_is_a_warning_in_the_log_and_the_status_until_it_is_corrected() {
+    let mut agent = configured("node", &json!({}));
+    agent.write("in", "{% for m in members() if m.Addr %}{{ m.name }}{% endfor %}");
+    agent.write("config.json", &json!({"templates": [{"from": "in", "to": "own"}]}).to_string());
+    agent.kill();
+    agent.start(&[]);
+    let warning = "in: members have no field 'Addr' (did you mean 'addr'?)";
+    let wait_for_problems = |count: usize| {
+        until(&format!("the status has {count} warnings"), || {
+            (run(&agent, "status", "-format=text").1.matches(warning).count() == count).then_some(())
+        });
+    };
+
+    for flags in [&[][..], &["-to=once", "-once"]] {
+        let output = serf(&agent, &[&["render", "in"], flags].concat()).output().expect("the program starts");
+        assert!(
+            output.status.success() && String::from_utf8_lossy(&output.stderr).contains(warning),
+            "{output:?}"
+        );
+    }
+
+    let render = follow(&agent);
+    agent.wait_log(warning);
+    wait_for_problems(2);
+    assert!(failing_templates(&address(&agent, "HTTP")).is_empty());
+
+    agent.write("in", "{% for m in members() if m.addr %}{{ m.name }}{% endfor %}");
+    agent.signal("-HUP");
+    Command::new("kill").args(["-HUP", &render.0.id().to_string()]).status().expect("a signal");
+    wait_for_problems(0);
+}
+
+#[test]
 fn invalid_template_of_serf_render_is_reported_at_its_start_and_at_a_reload() {
     let (agent, http) = InProcess::with_http("node", json!({}));
     agent.write("in", "{% if");

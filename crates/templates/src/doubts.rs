@@ -1,0 +1,101 @@
+//! Mistakes that don't stop a rendering, but usually leave something out: a field that doesn't exist, or an argument
+//! that nothing can match.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use minijinja::Value;
+use serfdom_support::text::{logged_name, nearest};
+
+/// Most mistakes that one warning names.
+const DOUBTS_MAX: usize = 5;
+
+pub(crate) const INSTANCE_FIELDS: &str =
+    "name id node addr port endpoint ip weight tags meta status available raw_name raw_id raw_addr";
+pub(crate) const MEMBER_FIELDS: &str =
+    "name hostname addr endpoint tags status available unreachable unreachable_since unreachable_reason";
+
+/// Each variant has the name that the template has used.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    InstanceField(String),
+    MemberField(String),
+    /// The tags of an instance are read like those of a member.
+    KeyInTagList(String),
+    /// No member has this tag. `meant` is a similar one.
+    MemberTag {
+        key: String,
+        meant: Option<String>,
+    },
+    /// An argument is of this kind, such as `a list`.
+    Argument {
+        name: String,
+        kind: &'static str,
+    },
+}
+
+/// The doubts of one rendering. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Doubts(Arc<Mutex<Vec<Doubt>>>);
+
+impl Doubts {
+    pub(crate) fn add(&self, doubt: Doubt) {
+        let mut doubts = self.list();
+        if doubts.len() < DOUBTS_MAX && !doubts.contains(&doubt) {
+            doubts.push(doubt);
+        }
+    }
+
+    /// Records the use of a missing field, whose value is undefined.
+    pub(crate) fn missing(&self, doubt: fn(String) -> Doubt, field: &str) -> Option<Value> {
+        self.add(doubt(field.to_owned()));
+        None
+    }
+
+    pub(crate) fn describe(&self) -> Option<String> {
+        let texts: Vec<_> = self.list().iter().map(Doubt::describe).collect();
+        (!texts.is_empty()).then(|| texts.join("; "))
+    }
+
+    fn list(&self) -> MutexGuard<'_, Vec<Doubt>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Doubt {
+    fn describe(&self) -> String {
+        match self {
+            Self::InstanceField(name) => missing_field("instances", name, INSTANCE_FIELDS),
+            Self::MemberField(name) => missing_field("members", name, MEMBER_FIELDS),
+            Self::KeyInTagList(key) => format!(
+                "the tags of an instance are a list without the key '{}' (write \"TAG\" in s.tags, or use s.meta or \
+                 s.node.tags)",
+                shown(key)
+            ),
+            Self::MemberTag { key, meant } => {
+                let hint = meant.as_ref().map_or_else(
+                    || "the arguments select by tag, as in role=\"web\"".to_owned(),
+                    |meant| format!("did you mean '{}'?", shown(meant)),
+                );
+                format!("no member has the tag '{}' ({hint})", shown(key))
+            }
+            Self::Argument { name, kind } => {
+                format!("the argument '{}' is {kind}, so nothing matches it (pass one text)", shown(name))
+            }
+        }
+    }
+}
+
+fn missing_field(owners: &str, name: &str, fields: &str) -> String {
+    // The second rule finds `addr` for `Address`, and `port` for `ServicePort`.
+    let lower = name.to_lowercase();
+    let is_part = |field: &&str| field.len() > 2 && lower.contains(field);
+    let hint = match nearest(name, fields.split(' ')).or_else(|| fields.split(' ').find(is_part)) {
+        Some(similar) => format!("did you mean '{similar}'?"),
+        None => format!("they have {}", fields.replace(' ', ", ")),
+    };
+    format!("{owners} have no field '{}' ({hint})", shown(name))
+}
+
+fn shown(name: &str) -> String {
+    logged_name(name.as_bytes())
+}
