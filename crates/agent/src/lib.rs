@@ -63,6 +63,8 @@ pub mod command_line {
     pub use serfdom_agent_core::core::rendering::check_templates;
     pub use serfdom_config::tokens::token_entry;
     pub use serfdom_support::json::{to_string_line, to_string_pretty};
+    #[cfg(target_os = "linux")]
+    pub use serfdom_support::platform::init;
     pub use serfdom_support::platform::{SignalKind, hang_up, listen_for};
     pub use serfdom_support::shell::export_rpc_addr;
     pub use serfdom_support::text::nearest;

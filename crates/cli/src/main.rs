@@ -47,6 +47,14 @@ fn main() -> ExitCode {
 
 /// Runs a command and prints its error, if any. Returns the exit code.
 fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u8 {
+    // The agent reaps orphans itself, which saves a process.
+    #[cfg(target_os = "linux")]
+    if command.name != "agent"
+        && let Some(code) = serfdom_agent::command_line::init::supervise()
+    {
+        return code;
+    }
+
     let flags = match command.parse(arguments) {
         Ok(flags) => flags,
         Err(error) if command.ignores_arguments => {

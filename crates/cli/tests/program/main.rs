@@ -38,6 +38,8 @@ mod monitor;
 mod once;
 mod output_formats;
 mod process;
+#[cfg(target_os = "linux")] // It needs process namespaces.
+mod process_1;
 mod query_results;
 mod reference_pages;
 mod reload;

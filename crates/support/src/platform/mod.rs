@@ -12,6 +12,8 @@ use futures_util::stream::{BoxStream, SelectAll, StreamExt};
 use socket2::Socket;
 use zeroize::Zeroizing;
 
+#[cfg(target_os = "linux")]
+pub use self::system::init;
 pub use self::system::{files, hang_up, open_files, process, reaper, restart, socket, systemd, user};
 
 /// Why a Unix socket cannot be bound.

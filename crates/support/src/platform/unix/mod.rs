@@ -1,6 +1,8 @@
 //! Linux, macOS and other Unix systems.
 
 pub mod files;
+#[cfg(target_os = "linux")]
+pub mod init;
 pub mod open_files;
 pub mod process;
 pub mod reaper;
