@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serfdom_proto::text::{logged_name, printable};
 
-use crate::check::service::{Origin, ServiceCheck};
+use crate::check::service::{Kind, OnRegistration, Origin, ServiceCheck};
 use crate::service::{InvalidService, Service};
 
 /// Maximum number of checks of a service. Each one takes a task, and room in the member state.
@@ -142,6 +142,15 @@ impl Definition {
 
     pub fn is_node(&self) -> bool {
         self.id() == NODE_ID
+    }
+
+    /// Whether it only lasts while its client reports. Such a client must register it again anyway when it is gone.
+    pub(crate) fn is_leased(&self) -> bool {
+        self.checks.iter().any(|check| {
+            let is_renewed =
+                matches!(check.kind, Kind::Reports { on_registration: OnRegistration::Passes, .. });
+            is_renewed && check.remove_after.is_some()
+        })
     }
 
     /// The IDs of its checks, without the added ones.

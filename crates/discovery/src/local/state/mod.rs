@@ -404,7 +404,7 @@ impl Local {
     /// Takes the result of an [`Action::Write`].
     pub fn end_write(&mut self, target: Target, result: &Result<(), WriteError>, now: Instant) {
         // A rejected registration leaves nothing to repeat.
-        let must_succeed = target != Target::ServicesFile || !self.storing_services.has_only_registrations();
+        let must_succeed = target != Target::ServicesFile || !self.storing_services.ends_with_write();
         let Some(ended) = self.schedule.end(target, result.is_err() && must_succeed) else { return };
         self.replies.end_write(ended.id, result);
         match target {

@@ -53,13 +53,16 @@ impl StoringServices {
         self.registrations.iter().any(|registration| registration.definition.id() == id)
     }
 
-    pub(super) fn has_only_registrations(&self) -> bool {
-        !self.registrations.is_empty() && !self.has_other_changes
+    /// Whether a failure of the write rejects all of its changes.
+    pub(super) fn ends_with_write(&self) -> bool {
+        let has_lease = self.registrations.iter().any(|registration| registration.definition.is_leased());
+        !self.registrations.is_empty() && !self.has_other_changes && !has_lease
     }
 }
 
 impl Local {
-    /// Adds a service, or replaces the registered one with its ID. It takes effect when it is stored.
+    /// Adds a service, or replaces the registered one with its ID. It takes effect when it is stored, or with a
+    /// warning after a failed write if it only lasts while its client reports.
     pub fn register(&mut self, define: Define, now: Instant) -> oneshot::Receiver<ServiceResult> {
         self.enqueue(ServiceChange::Register(define), now)
     }
@@ -133,6 +136,11 @@ impl Local {
         {
             match result {
                 Ok(()) => self.end_registration(definition, &stored, client, now),
+                Err(error) if definition.is_leased() => {
+                    // The write is repeated.
+                    self.unsaved.add([definition.id().to_owned()]);
+                    self.add_if_admitted(definition, Some(error.to_string()), client, now);
+                }
                 Err(error) => _ = client.send(Err(RegistryError::NotSaved(error.to_string()))),
             }
         }
@@ -192,7 +200,9 @@ impl Local {
                                 client,
                             });
                         }
-                        Ok(definition) if count == 0 => self.add_service(definition, client, now),
+                        Ok(definition) if count == 0 => {
+                            self.add_service(definition, self.missing_data_dir(), client, now)
+                        }
                         Err(error) if count == 0 => _ = client.send(Err(error)),
                         _ => {
                             self.service_changes.put_back(change, client);
@@ -251,15 +261,25 @@ impl Local {
         now: Instant,
     ) {
         let id = definition.id().to_owned();
-        // A reload, longer tags or another registration may have taken the ID or the room meanwhile.
-        match self.admit(definition) {
-            Ok(definition) => self.add_service(definition, client, now),
-            Err(error) => _ = client.send(Err(error)),
-        }
+        self.add_if_admitted(definition, None, client, now);
 
         if self.services.stored(&id) != *stored {
             self.unsaved.add([id]);
             self.schedule.request(Target::ServicesFile, now);
+        }
+    }
+
+    /// A reload, longer tags or another registration may have taken the ID or the room during the write.
+    fn add_if_admitted(
+        &mut self,
+        definition: Definition,
+        unsaved: Option<String>,
+        client: oneshot::Sender<ServiceResult>,
+        now: Instant,
+    ) {
+        match self.admit(definition) {
+            Ok(definition) => self.add_service(definition, unsaved, client, now),
+            Err(error) => _ = client.send(Err(error)),
         }
     }
 
@@ -268,7 +288,14 @@ impl Local {
         self.services.admit(definition)
     }
 
-    fn add_service(&mut self, definition: Definition, client: oneshot::Sender<ServiceResult>, now: Instant) {
+    /// `unsaved` is the reason why no file has the service.
+    fn add_service(
+        &mut self,
+        definition: Definition,
+        unsaved: Option<String>,
+        client: oneshot::Sender<ServiceResult>,
+        now: Instant,
+    ) {
         // The file has this service, but not yet the one that loses a check to it.
         let mut targets = vec![Target::MemberState];
         if self.services.moves_checks(&definition) {
@@ -276,8 +303,7 @@ impl Local {
         }
         self.services.register(definition, now);
 
-        let reply =
-            Reply::to(Client::Service(client)).warning_of(Volatile::Registration, self.missing_data_dir());
+        let reply = Reply::to(Client::Service(client)).warning_of(Volatile::Registration, unsaved);
         self.reply_after(reply, &targets, now);
     }
 

@@ -201,6 +201,23 @@ fn full_disk_rejects_a_new_registration_but_not_a_repeated_one() {
 }
 
 #[test]
+fn leased_service_is_served_on_a_full_disk_and_stored_later() {
+    let mut bench = Bench::new(&[ServicesFile]);
+    let leased = registration("web", 80, json!([{"ttl": "1h", "remove_after": "1h"}]));
+
+    let client = bench.local.register(Box::new(move |_| Ok(leased.clone())), bench.now);
+    bench.fail(ServicesFile);
+    bench.settle();
+    let warning = format!("the registration will not survive a restart of the agent: {FULL}");
+    assert_eq!(reply(client).expect("registered"), Some(warning));
+    assert_eq!((bench.stored_ids(), bench.announced_ids()), (vec![], vec!["web"]));
+
+    bench.now = bench.local.next_deadline().expect("another attempt");
+    bench.settle();
+    assert_eq!(bench.stored_ids(), ["web"]);
+}
+
+#[test]
 fn deregistration_on_a_full_disk_warns_and_is_stored_later() {
     let mut bench = Bench::new(&[ServicesFile]);
     bench.register("web");
