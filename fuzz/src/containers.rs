@@ -12,6 +12,8 @@ mod label;
 #[allow(dead_code, reason = "the command uses more of it")]
 #[path = "../../crates/cli/src/commands/containers/parser.rs"]
 mod parser;
+#[path = "../../crates/cli/src/commands/containers/traefik.rs"]
+mod traefik;
 
 /// Input: one line with the ports of a container, and one line for each label.
 pub fn labels(bytes: &[u8]) {

@@ -1,8 +1,9 @@
 //! A container as Docker and Podman describe it. The fuzz targets include this file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use chrono::{DateTime, Utc};
 use serde::{Deserialize, Deserializer};
 use serfdom_agent::command_line::CollectTree;
 
@@ -25,12 +26,26 @@ pub(super) struct Container {
     host_config: HostConfig,
     #[serde(default, deserialize_with = "or_default")]
     network_settings: NetworkSettings,
+    #[serde(default)]
+    id: String,
+    #[serde(skip)]
+    pub(super) network_owner: Option<NetworkOwner>,
+}
+
+/// The container whose network another one uses, as with `network_mode: service:vpn`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct NetworkOwner {
+    pub(super) id: String,
+    pub(super) name: String,
+    /// False if it has ended or restarted since, which leaves the other container without a network.
+    pub(super) is_connected: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Process {
     status: String,
+    running: Option<bool>,
     #[serde(default)]
     started_at: String,
     #[serde(default, deserialize_with = "or_default")]
@@ -66,6 +81,15 @@ struct HostConfig {
 struct NetworkSettings {
     #[serde(deserialize_with = "or_default")]
     ports: BTreeMap<String, Option<Vec<Binding>>>,
+    #[serde(deserialize_with = "or_default")]
+    networks: BTreeMap<String, Network>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+struct Network {
+    #[serde(rename = "GlobalIPv6Address")]
+    ipv6_address: String,
 }
 
 /// An address of the host at which a port is published.
@@ -100,13 +124,35 @@ impl Container {
         self.name.trim_start_matches('/')
     }
 
-    /// In the format of RFC 3339.
-    pub(super) fn started_at(&self) -> &str {
-        &self.state.started_at
+    pub(super) fn started_at(&self) -> DateTime<Utc> {
+        DateTime::parse_from_rfc3339(&self.state.started_at).unwrap_or_default().to_utc()
     }
 
     pub(super) fn state(&self) -> Option<State> {
+        // Since 5.6, Podman gives a container that stops the status `running`.
+        if self.state.status == "running" && self.state.running == Some(false) {
+            return Some(State::Stopping);
+        }
         State::of(&self.state.status, &self.state.health.status)
+    }
+
+    /// Undoes a restart of the daemon, which since Docker 23 resets the health of running containers to `starting`.
+    pub(super) fn restore_health(&mut self, earlier: &Self) {
+        if self.state.health.status == "starting" && self.started_at() == earlier.started_at() {
+            self.state.health.clone_from(&earlier.state.health);
+        }
+    }
+
+    /// Podman 5 writes `0.0.0.0` for all addresses. They include those of IPv6 if the container has one.
+    pub(super) fn widen_podman_bindings(&mut self) {
+        let NetworkSettings { ports, networks } = &mut self.network_settings;
+        if networks.values().all(|network| network.ipv6_address.is_empty()) {
+            return;
+        }
+
+        for binding in ports.values_mut().flatten().flatten().filter(|it| it.host_ip == "0.0.0.0") {
+            binding.host_ip.clear();
+        }
     }
 
     /// The number of the signal that `docker stop` sends.
@@ -118,16 +164,59 @@ impl Container {
         self.host_config.network_mode == "host"
     }
 
-    /// The published ports, or in the network of the host the exposed ones.
-    pub(super) fn ports(&self) -> BTreeMap<Port, &[Binding]> {
-        if self.has_host_network() {
-            let exposed = self.config.exposed_ports.keys().filter_map(|port| Port::parse(port));
-            return exposed.map(|port| (port, [].as_slice())).collect_tree();
-        }
+    /// Whether `docker compose run` has started it. It then has the labels of a service, but another command.
+    pub(super) fn is_one_off(&self) -> bool {
+        self.config.labels.get("com.docker.compose.oneoff").is_some_and(|it| it.eq_ignore_ascii_case("true"))
+    }
 
-        let all = self.network_settings.ports.iter();
-        let published = all.filter_map(|(port, bindings)| Some((Port::parse(port)?, bindings.as_deref()?)));
-        published.filter(|(_, bindings)| !bindings.is_empty()).collect_tree()
+    /// Whether it has published ports itself, and not only through another container.
+    pub(super) fn publishes_ports(&self) -> bool {
+        self.network_owner.is_none()
+            && self.network_settings.ports.values().flatten().any(|it| !it.is_empty())
+    }
+
+    /// The name or ID of the container that has this one's ports. Podman lists those of a pod for each of its containers.
+    pub(super) fn network_reference(&self) -> Option<&str> {
+        self.host_config.network_mode.strip_prefix("container:").filter(|_| !self.publishes_ports())
+    }
+
+    /// Takes the network of the container that [`Self::network_reference`] names. `None` if that does not exist.
+    pub(super) fn join_network(&mut self, owner: Option<Self>) {
+        let Some(owner) = owner else {
+            self.host_config.network_mode.clear();
+            self.network_owner = Some(NetworkOwner::default());
+            return;
+        };
+
+        // The network of the host outlasts each container.
+        let is_connected =
+            owner.has_host_network() || (owner.state().is_some() && owner.started_at() <= self.started_at());
+        let name = owner.name().to_owned();
+        self.network_owner = Some(NetworkOwner { id: owner.id, name, is_connected });
+        self.host_config = owner.host_config;
+        self.network_settings = owner.network_settings;
+    }
+
+    /// Where a port is published.
+    pub(super) fn bindings(&self, port: Port) -> &[Binding] {
+        let key = format!("{}/{}", port.number, if port.is_udp { "udp" } else { "tcp" });
+        let ports = &self.network_settings.ports;
+        let found = ports.get(&key).or_else(|| ports.get(&port.to_string()));
+        found.and_then(Option::as_deref).filter(|_| !self.has_host_network()).unwrap_or_default()
+    }
+
+    /// The ports that it exposes or publishes. Those of a shared network may belong to other containers.
+    pub(super) fn exposed_ports(&self) -> BTreeSet<Port> {
+        let is_own = self.network_owner.is_none() && !self.has_host_network();
+        let listed = self.network_settings.ports.keys().filter(|_| is_own);
+        self.config.exposed_ports.keys().chain(listed).filter_map(|port| Port::parse(port)).collect_tree()
+    }
+
+    /// The published ports, or in the network of the host the exposed ones.
+    pub(super) fn ports(&self) -> BTreeSet<Port> {
+        let mut ports = self.exposed_ports();
+        ports.retain(|&port| self.has_host_network() || !self.bindings(port).is_empty());
+        ports
     }
 }
 
@@ -151,10 +240,10 @@ impl State {
     pub(super) fn of(status: &str, health: &str) -> Option<Self> {
         match (status, health) {
             ("running", "starting") => Some(Self::Starting),
-            ("running", "unhealthy") => Some(Self::Unhealthy),
-            ("running", _) => Some(Self::Ready),
+            ("running", "" | "none" | "healthy") => Some(Self::Ready),
+            ("running", "stopped") | ("stopping", _) => Some(Self::Stopping),
+            ("running", _) => Some(Self::Unhealthy),
             ("paused", _) => Some(Self::Paused),
-            ("stopping", _) => Some(Self::Stopping),
             _ => None,
         }
     }

@@ -13,7 +13,6 @@ use hyper::header::HOST;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serfdom::text::logged_name;
 use serfdom_client::os_error;
 use tokio::time::timeout;
@@ -25,6 +24,8 @@ use super::parser::is_labelled;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of a response or an event, in bytes. A listed container takes about 2 KiB.
 const RESPONSE_MAX: usize = 64 << 20;
+/// Maximum length of a chain in which each container uses the network of the next.
+const NETWORK_HOPS_MAX: usize = 4;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum EngineError {
@@ -130,7 +131,8 @@ impl Engine {
     /// The IDs of the labelled containers.
     pub(super) async fn list(&self, scope: Scope) -> Result<Vec<String>> {
         let path = format!("/containers/json?all={}", scope == Scope::Started);
-        let mut listed = self.document::<Option<Vec<Listed>>>(&path).await?.unwrap_or_default();
+        let listed: Option<Vec<Listed>> = serde_json::from_slice(&self.body(&path).await?)?;
+        let mut listed = listed.unwrap_or_default();
 
         listed.retain(|it| State::of(&it.state, "").is_some() && it.labels.as_ref().is_some_and(is_labelled));
         Ok(listed.into_iter().map(|container| container.id).collect())
@@ -138,7 +140,28 @@ impl Engine {
 
     /// `None` if the container does not exist.
     pub(super) async fn inspect(&self, id: &str) -> Result<Option<Container>> {
-        match self.document(&format!("/containers/{id}/json")).await {
+        let Some(mut container) = self.container(id).await? else { return Ok(None) };
+        for _ in 0..NETWORK_HOPS_MAX {
+            let Some(reference) = container.network_reference() else { break };
+            let owner = self.container(reference).await?;
+            container.join_network(owner);
+        }
+        Ok(Some(container))
+    }
+
+    async fn container(&self, id: &str) -> Result<Option<Container>> {
+        let request = async {
+            let response = self.get(&format!("/containers/{id}/json")).await?;
+            let is_podman = is_from_podman(&response);
+
+            let mut container: Container = serde_json::from_slice(&read_to_end(response.into_body()).await?)?;
+            if is_podman {
+                container.widen_podman_bindings();
+            }
+            Ok(container)
+        };
+
+        match in_time(request).await {
             Err(EngineError::Status(StatusCode::NOT_FOUND, _)) => Ok(None),
             // Podman responds with 500 if it removes the container meanwhile.
             Err(EngineError::Status(_, text)) if text.contains("no such container") => Ok(None),
@@ -149,7 +172,7 @@ impl Engine {
     /// Subscribes to the events from now on.
     pub(super) async fn events(&self) -> Result<Events> {
         let response = in_time(self.get("/events")).await?;
-        let is_podman = response.headers().contains_key("libpod-api-version");
+        let is_podman = is_from_podman(&response);
         Ok(Events { body: response.into_body(), buffer: Vec::new(), is_podman })
     }
 
@@ -160,10 +183,6 @@ impl Engine {
 
         let body = self.body(&path).await?;
         serde_json::Deserializer::from_slice(&body).into_iter::<Event>().map(|event| Ok(event?)).collect()
-    }
-
-    async fn document<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        Ok(serde_json::from_slice(&self.body(path).await?)?)
     }
 
     async fn body(&self, path: &str) -> Result<Vec<u8>> {
@@ -212,6 +231,10 @@ impl Events {
             searched = 0;
         }
     }
+}
+
+fn is_from_podman(response: &Response<Incoming>) -> bool {
+    response.headers().contains_key("libpod-api-version")
 }
 
 async fn in_time<T>(request: impl Future<Output = Result<T>>) -> Result<T> {

@@ -172,6 +172,13 @@ impl<'a> Session<'a> {
             self.inventory.send_if_modified(|inventory| inventory.record_signal(&actor.id, signal, time));
         }
 
+        if action == "die" {
+            let dependants = self.inventory.borrow().in_network_of(&actor.id);
+            for id in dependants {
+                self.inspect_after(Duration::ZERO, id);
+            }
+        }
+
         match action {
             "start" | "restart" | "restore" | "rename" | "health_status" | "pause" | "unpause" | "die"
             | "stop" | "destroy" | "remove" => self.inspect_after(Duration::ZERO, actor.id),

@@ -34,7 +34,12 @@ impl Inventory {
     /// Records the result of an inspection. Returns whether it is a change.
     pub(super) fn update(&mut self, id: &str, found: Option<Container>) -> bool {
         match found.filter(|it| it.state().is_some() && is_labelled(&it.config.labels)) {
-            Some(container) => self.containers.insert(id.to_owned(), container.clone()) != Some(container),
+            Some(mut container) => {
+                if let Some(earlier) = self.containers.get(id) {
+                    container.restore_health(earlier);
+                }
+                self.containers.insert(id.to_owned(), container.clone()) != Some(container)
+            }
             None => self.containers.remove(id).is_some(),
         }
     }
@@ -52,10 +57,20 @@ impl Inventory {
         });
     }
 
+    /// The IDs of the containers that use the network of this one.
+    pub(super) fn in_network_of(&self, owner: &str) -> Vec<String> {
+        let is_owned =
+            |container: &Container| container.network_owner.as_ref().is_some_and(|it| it.id == owner);
+        self.containers
+            .iter()
+            .filter(|(_, container)| is_owned(container))
+            .map(|(id, _)| id.clone())
+            .collect()
+    }
+
     pub(super) fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
         self.containers.iter().filter_map(|(id, container)| {
-            let started_at =
-                DateTime::parse_from_rfc3339(container.started_at()).unwrap_or_default().to_utc();
+            let started_at = container.started_at();
 
             // A signal before the start was meant for an earlier process.
             let is_stopping = self.signals.get(id).into_iter().flatten().any(|(signal, time)| {

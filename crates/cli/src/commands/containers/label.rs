@@ -28,6 +28,17 @@ pub(super) enum InvalidContainer {
     TooManyPorts(usize),
     #[error("it has no port; publish one with -p, or set the label SERVICE_PORT if it uses host networking")]
     NoPort,
+    #[error(
+        "it has no port that container '{0}' publishes, whose network it uses; publish one there, and name it with the \
+         label SERVICE_PORT"
+    )]
+    NoSharedPort(String),
+    #[error(
+        "the container whose network it uses has stopped or restarted; start that one, then restart this one"
+    )]
+    LostNetwork,
+    #[error("Traefik takes the lowest exposed port, but {reason}, or name a port with the label {key}")]
+    DefaultPort { reason: Reason, key: String },
     #[error(transparent)]
     Other(#[from] Reason),
 }
@@ -40,6 +51,14 @@ pub(super) enum Reason {
     UnknownCheck,
     #[error("port {0} of the container is not published; add -p {0}")]
     Unpublished(Port),
+    #[error(
+        "port {port} is not published by container '{owner}', whose network it uses; add -p {port} there"
+    )]
+    UnpublishedByOwner { port: Port, owner: String },
+    #[error("the container exposes none; publish one with -p")]
+    NotExposed,
+    #[error("port {port} is not published on {address}, the address of the service; publish it there")]
+    OtherAddress { port: Port, address: IpAddr },
     #[error(
         "port {port} is published only on {bound}, and other machines connect to {node}; publish it there"
     )]
@@ -109,12 +128,8 @@ impl Label<'_> {
         time.ok_or_else(|| self.expected("a time with its unit, such as 5s"))
     }
 
-    /// The port of the container, if this label selects one for Traefik.
-    pub(super) fn traefik_port(self) -> Result<Option<Port>> {
-        let key = self.key.to_ascii_lowercase();
-        if !key.ends_with(".loadbalancer.server.port") {
-            return Ok(None);
-        }
-        Ok(Some(Port { is_udp: key.starts_with("traefik.udp."), ..self.port()? }))
+    /// A long rule often has several lines in a file of Compose, and a tag has one.
+    pub(super) fn one_line(self) -> String {
+        Vec::from_iter(self.value.lines().map(str::trim)).join(" ")
     }
 }

@@ -17,6 +17,7 @@ mod problems;
 mod registrar;
 #[cfg(test)]
 mod tests;
+mod traefik;
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -138,7 +139,7 @@ async fn print_plan(engine: &Engine, node: IpAddr, out: &mut Output) -> Result {
     plan.errors.extend(failures);
 
     let row = |wanted: &Wanted| {
-        let Wanted { container, state, service, endpoint } = wanted;
+        let Wanted { container, state, service, endpoint, .. } = wanted;
         let tags = service.tags.join(",");
         let cells = [container, &service.name, &service.id, &endpoint.to_string(), &state.to_string(), &tags];
         Vec::from(cells.map(Cell::from))
@@ -194,6 +195,7 @@ impl Watcher {
     async fn serve(&mut self, agent: &Client, out: &mut Output) -> Result {
         let node = node_address(agent).await?;
         let mut reporter = Reporter::default();
+        self.registrar.forget_registrations();
         loop {
             let plan = Plan::new(&self.inventory.borrow_and_update(), node);
             self.label_problems.set(plan.problems());

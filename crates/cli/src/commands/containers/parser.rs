@@ -10,10 +10,14 @@ use serfdom_agent::command_line::CollectTree;
 use serfdom_client::remote::services::ServiceSettings;
 
 use super::attributes::{Attributes, apply, check_options};
-use super::container::{Binding, Container, Labels, Port};
+use super::container::{Container, Labels, Port};
 use super::label::{
     InvalidContainer, LABELS_MAX, Label, Reason, Result, SERVICE, SERVICES_MAX, TRAEFIK, with_prefix,
 };
+use super::traefik::{self, Carrier, Routing};
+
+/// The port of a service that only carries tags for Traefik. It is that of the protocol "discard".
+const UNUSED_PORT: u16 = 9;
 
 /// The rules of the agent for a service.
 pub(super) type Validate = fn(&ServiceSettings) -> Result<(), String>;
@@ -23,14 +27,13 @@ pub(super) struct Parsed {
     pub(super) services: Vec<ServiceSettings>,
     /// The labels without an effect, and the ports that are left out.
     pub(super) warnings: BTreeSet<String>,
+    /// Why the services lack the tags for Traefik.
+    pub(super) unrouted: Option<InvalidContainer>,
 }
 
 /// Whether a container with these labels asks for a registration.
 pub(super) fn is_labelled(labels: &Labels) -> bool {
-    let is_disabled = |label: Label<'_>| label.key == "traefik.enable" && label.is_off();
-    let uses_traefik =
-        with_prefix(labels, TRAEFIK).next().is_some() && !with_prefix(labels, TRAEFIK).any(is_disabled);
-    uses_traefik || with_prefix(labels, SERVICE).next().is_some()
+    traefik::is_enabled(labels) || with_prefix(labels, SERVICE).next().is_some()
 }
 
 /// The services of a container on the member with the address `node`.
@@ -38,8 +41,11 @@ pub(super) fn parse(container: &Container, node: IpAddr, validate: Validate) -> 
     let labels = &container.config.labels;
     let is_ignored =
         with_prefix(labels, SERVICE).any(|label| label.key == "SERVICE_IGNORE" && !label.is_off());
-    if is_ignored || !is_labelled(labels) {
+    if is_ignored || !is_labelled(labels) || (container.is_one_off() && !container.publishes_ports()) {
         return Ok(Parsed::default());
+    }
+    if container.network_owner.as_ref().is_some_and(|owner| !owner.is_connected) {
+        return Err(InvalidContainer::LostNetwork);
     }
 
     let counted = || with_prefix(labels, SERVICE).chain(with_prefix(labels, TRAEFIK));
@@ -57,13 +63,11 @@ pub(super) fn parse(container: &Container, node: IpAddr, validate: Validate) -> 
         }
     }
 
-    let parser = Parser { container, ports: container.ports(), attributes, node, validate };
-    parser.services()
+    Parser { container, attributes, node, validate }.parse()
 }
 
 struct Parser<'a> {
     container: &'a Container,
-    ports: BTreeMap<Port, &'a [Binding]>,
     /// By the number of their port. `None` has those for all ports.
     attributes: BTreeMap<Option<u16>, Attributes<'a>>,
     node: IpAddr,
@@ -71,13 +75,59 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    fn services(&self) -> Result<Parsed> {
-        let ports = self.selected_ports()?;
-        let mut warnings = BTreeSet::new();
+    fn parse(&self) -> Result<Parsed> {
+        let chosen = self.common("port").map(Label::port).transpose()?;
+        let default_port =
+            |is_udp| chosen.filter(|port| port.is_udp == is_udp).or_else(|| self.lowest_port(is_udp));
+        let routing = Routing::new(&self.container.config.labels, &default_port)?;
+
+        let mut parsed = Parsed::default();
+        let ports = self.selected_ports(&routing)?;
+        let mut services = self.services(&ports, &mut parsed.warnings)?;
+
+        // Only one service gets the tags. Traefik would otherwise spread the requests of a router over all ports.
+        let routed = routing.ports().find(|port| services.contains_key(port));
+        if let Some((&port, service)) = services.iter_mut().min_by_key(|(port, _)| Some(**port) != routed) {
+            match self.add_tags(service, Some(port), &routing, &mut parsed.warnings) {
+                Err(error @ InvalidContainer::DefaultPort { .. }) if !self.attributes.is_empty() => {
+                    parsed.unrouted = Some(error);
+                }
+                result => result?,
+            }
+        } else if ports.is_empty() {
+            // Other containers may need its middlewares or routers, although it has no port.
+            let mut service = ServiceSettings::new(self.default_name(), UNUSED_PORT);
+            service.id = format!("{}:traefik", self.container.name());
+            self.add_tags(&mut service, None, &routing, &mut parsed.warnings)?;
+            parsed.services.push(service);
+        }
+
+        parsed.services.extend(services.into_values());
+        for service in &parsed.services {
+            (self.validate)(service).map_err(Reason::Rejected)?;
+        }
+
+        if let (Some(port), Some(lowest)) = (routing.assumed_port(), self.lowest_port(false))
+            && port != lowest
+        {
+            parsed.warnings.insert(format!(
+                "Traefik gets port {port} from SERVICE_PORT, but its provider for Docker takes {lowest}; name the port \
+                 with the label traefik.http.services.NAME.loadbalancer.server.port"
+            ));
+        }
+        parsed.warnings.extend(self.labels_of_other_ports(&ports));
+        Ok(parsed)
+    }
+
+    fn services(
+        &self,
+        ports: &BTreeSet<Port>,
+        warnings: &mut BTreeSet<String>,
+    ) -> Result<BTreeMap<Port, ServiceSettings>> {
         let mut services = BTreeMap::<Port, ServiceSettings>::new();
         let mut unreachable = None;
 
-        for &port in &ports {
+        for &port in ports {
             if self.label(port, "ignore").is_some_and(|label| !label.is_off()) {
                 continue;
             }
@@ -90,7 +140,7 @@ impl<'a> Parser<'a> {
                 }
             };
 
-            let service = self.service(port, endpoint, ports.len() > 1, &mut warnings)?;
+            let service = self.service(port, endpoint, ports.len() > 1, warnings)?;
             if let Some((&other, _)) = services.iter().find(|(_, other)| other.id == service.id)
                 && let Some(label) = self.label(port, "id").or_else(|| self.label(other, "id"))
             {
@@ -99,18 +149,10 @@ impl<'a> Parser<'a> {
             services.insert(port, service);
         }
 
-        // Only one service gets the tags. Traefik would otherwise spread the requests of a router over all ports.
-        let (tags, named) = (self.traefik_tags()?, self.traefik_port()?);
-        match services.iter_mut().min_by_key(|(port, _)| Some(**port) != named) {
-            Some((_, service)) => service.tags.extend(tags),
-            None => unreachable.map_or(Ok(()), Err)?,
+        match unreachable {
+            Some(reason) if services.is_empty() => Err(reason.into()),
+            _ => Ok(services),
         }
-
-        for service in services.values() {
-            (self.validate)(service).map_err(Reason::Rejected)?;
-        }
-        warnings.extend(self.labels_of_other_ports(&ports));
-        Ok(Parsed { services: services.into_values().collect(), warnings })
     }
 
     fn common(&self, name: &str) -> Option<Label<'a>> {
@@ -129,29 +171,40 @@ impl<'a> Parser<'a> {
         with_prefix(&self.container.config.labels, TRAEFIK)
     }
 
-    fn traefik_port(&self) -> Result<Option<Port>> {
-        self.traefik_labels().find_map(|label| label.traefik_port().transpose()).transpose()
+    /// The port that Traefik's provider for Docker takes, whether it is published or not.
+    fn lowest_port(&self, is_udp: bool) -> Option<Port> {
+        let exposed = self.container.exposed_ports().into_iter().find(|port| port.is_udp == is_udp);
+        let named =
+            self.attributes.keys().flatten().next().filter(|_| self.container.network_owner.is_none());
+        exposed.or_else(|| named.map(|&number| Port { number, is_udp }))
     }
 
-    /// The ports that become services.
-    fn selected_ports(&self) -> Result<BTreeSet<Port>> {
+    /// The ports that become services. Only a container with nothing but Traefik's labels can have none.
+    fn selected_ports(&self, routing: &Routing<'_>) -> Result<BTreeSet<Port>> {
         if let Some(label) = self.common("port") {
             let port = label.port()?;
             self.endpoint(port, self.address(port)?).map_err(|reason| label.error(reason))?;
             return Ok([port].into());
         }
 
-        let mut ports: BTreeSet<_> = self.ports.keys().copied().collect_tree();
+        if self.attributes.is_empty() && traefik::is_enabled(&self.container.config.labels) {
+            let reachable = routing.ports().find(|&port| self.endpoint(port, None).is_ok());
+            return Ok(reachable.into_iter().collect_tree());
+        }
+
+        let owner = self.container.network_owner.as_ref();
+        let known = self.container.ports();
+        let mut ports = known.clone();
         if self.attributes.is_empty() {
-            ports = self.traefik_port()?.or_else(|| ports.pop_first()).into_iter().collect_tree();
-        } else if self.container.has_host_network() || ports.is_empty() {
+            ports = routing.named_port().or_else(|| ports.pop_first()).into_iter().collect_tree();
+        } else if self.container.has_host_network() || owner.is_some() || ports.is_empty() {
             let named = self.attributes.keys().flatten().map(|&number| Port { number, is_udp: false });
-            ports.extend(named.filter(|&port| !self.ports.contains_key(&Port { is_udp: true, ..port })));
-            ports.extend(self.traefik_port()?);
+            ports.extend(named.filter(|&port| !known.contains(&Port { is_udp: true, ..port })));
+            ports.extend(routing.named_port());
         }
 
         match ports.len() {
-            0 => Err(InvalidContainer::NoPort),
+            0 => Err(self.publisher().map_or(InvalidContainer::NoPort, InvalidContainer::NoSharedPort)),
             1..=SERVICES_MAX => Ok(ports),
             count => Err(InvalidContainer::TooManyPorts(count)),
         }
@@ -181,13 +234,24 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// The name of the other container that has to publish this one's ports.
+    fn publisher(&self) -> Option<String> {
+        let owner = self.container.network_owner.as_ref().filter(|_| !self.container.has_host_network());
+        owner.map(|owner| owner.name.clone())
+    }
+
+    fn unpublished(&self, port: Port) -> Reason {
+        self.publisher().map_or(Reason::Unpublished(port), |owner| Reason::UnpublishedByOwner { port, owner })
+    }
+
     /// Where other machines reach a port. `address` is that of a label.
     fn endpoint(&self, port: Port, address: Option<IpAddr>) -> Result<SocketAddr, Reason> {
         let wanted = address.unwrap_or(self.node);
-        let bindings = self.ports.get(&port).copied().unwrap_or_default();
+        let bindings = self.container.bindings(port);
         let Some(first) = bindings.first() else {
-            let is_direct = self.container.has_host_network() || address.is_some();
-            return if is_direct { Ok((wanted, port.number).into()) } else { Err(Reason::Unpublished(port)) };
+            let is_direct =
+                self.container.has_host_network() || (address.is_some() && !self.container.is_one_off());
+            return if is_direct { Ok((wanted, port.number).into()) } else { Err(self.unpublished(port)) };
         };
 
         let mut other = None;
@@ -264,26 +328,51 @@ impl<'a> Parser<'a> {
         shortened(name.replace('.', "-"))
     }
 
-    fn traefik_tags(&self) -> Result<Vec<String>> {
-        let mut tags = Vec::new();
+    /// Adds the tags for Traefik to the service of this port.
+    fn add_tags(
+        &self,
+        service: &mut ServiceSettings,
+        port: Option<Port>,
+        routing: &Routing<'_>,
+        warnings: &mut BTreeSet<String>,
+    ) -> Result<()> {
         for label in self.traefik_labels() {
-            let value = match label.traefik_port()? {
-                Some(port) => {
-                    let endpoint = self.endpoint(port, self.address(port)?);
-                    endpoint.map_err(|reason| label.error(reason))?.port().to_string()
-                }
-                // A long rule often has several lines in a file of Compose, and a tag has one.
-                None => Vec::from_iter(label.value.lines().map(str::trim)).join(" "),
-            };
-
-            let tag = format!("{}={value}", label.key);
             self.check_alone(label, |probe| {
-                probe.tags.push(tag.clone());
+                probe.tags.push(format!("{}={}", label.key, label.one_line()));
                 Ok(())
             })?;
-            tags.push(tag);
         }
-        Ok(tags)
+
+        let is_published = |port| !self.container.bindings(port).is_empty();
+        let has_published_port = port.is_some_and(is_published);
+        let label_address = port.map(|port| self.address(port)).transpose()?.flatten();
+        let address = service.address.unwrap_or(self.node);
+
+        // Traefik connects to the address of the service, whichever port a tag names.
+        let published = |other: Port| {
+            if has_published_port && !is_published(other) {
+                return Err(self.unpublished(other));
+            }
+            let bound = self.container.bindings(other).iter().any(|it| it.host_ip.parse() == Ok(address));
+            let endpoint = self.endpoint(other, label_address.or_else(|| bound.then_some(address)))?;
+            let is_wildcard = endpoint.ip() == self.node && self.is_on_all_addresses(other);
+
+            if endpoint.ip() == address || is_wildcard {
+                Ok(endpoint.port())
+            } else {
+                Err(Reason::OtherAddress { port: other, address })
+            }
+        };
+
+        let carrier = Carrier { name: &service.name, port, has_published_port, published: &published };
+        let tags = routing.tags(&carrier, warnings)?;
+        service.tags.extend(tags);
+        Ok(())
+    }
+
+    fn is_on_all_addresses(&self, port: Port) -> bool {
+        let is_all = |ip: &str| ip.parse().ok().is_none_or(|ip: IpAddr| ip.is_unspecified());
+        self.container.bindings(port).iter().any(|binding| is_all(&binding.host_ip))
     }
 }
 

@@ -24,6 +24,8 @@ pub(super) struct Plan {
 pub(super) struct Wanted {
     /// The name of the container.
     pub(super) container: String,
+    /// Its ID as `docker ps` shows it. Unlike the name, it never changes.
+    pub(super) container_id: String,
     pub(super) state: State,
     pub(super) service: ServiceSettings,
     pub(super) endpoint: SocketAddr,
@@ -47,13 +49,16 @@ impl Plan {
         self.errors.iter().chain(&self.warnings).cloned()
     }
 
-    fn add(&mut self, Entry { container, state, .. }: Entry<'_>, node: IpAddr) {
+    fn add(&mut self, Entry { id: container_id, container, state, .. }: Entry<'_>, node: IpAddr) {
         let name = container.name();
         let parsed = match parse(container, node, validate) {
             Ok(parsed) => parsed,
             Err(error) => return self.errors.push(format!("container '{name}' is not registered: {error}")),
         };
         self.warnings.extend(parsed.warnings.iter().map(|warning| format!("container '{name}': {warning}")));
+        self.errors.extend(
+            parsed.unrouted.map(|error| format!("container '{name}' is hidden from Traefik: {error}")),
+        );
 
         for service in parsed.services {
             let id = service.id.clone();
@@ -64,7 +69,8 @@ impl Plan {
                 )),
                 None => {
                     let endpoint = SocketAddr::new(service.address.unwrap_or(node), service.port);
-                    self.services.insert(id, Wanted { container: name.to_owned(), state, service, endpoint });
+                    let (container, container_id) = (name.to_owned(), format!("{container_id:.12}"));
+                    self.services.insert(id, Wanted { container, container_id, state, service, endpoint });
                 }
             }
         }

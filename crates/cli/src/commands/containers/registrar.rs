@@ -2,11 +2,15 @@
 //!
 //! Each service has two checks with a `ttl`. One has the state of the container: drains stay the operator's. The other
 //! is a lease, which removes the service after the end of the command. Its name marks the services of one engine.
+//!
+//! The ID of a service changes with the name of its container, and the operator's [`Overrides`] then move to the new ID.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::time::{Duration, Instant};
 
-use serfdom_client::remote::services::{self, CheckSettings, ServiceSettings};
+use serfdom_client::remote::maintenance::{self, MaintenanceError, REASON_MAX};
+use serfdom_client::remote::services::{self, CheckSettings, Selection, ServiceSettings};
 use serfdom_client::remote::{CallError, health};
 use serfdom_client::{Client, Error, TIMEOUT};
 use tokio::time::timeout;
@@ -18,6 +22,12 @@ use super::problems::Problems;
 use crate::output::{Output, escape_control, with_time};
 
 const STATE_CHECK: &str = "container";
+/// Keeps a renamed service out until it has its overrides. A check with a `ttl` would pass at first.
+const RENAME_CHECK: &str = "rename";
+/// That check always fails, because TCP cannot connect to the broadcast address of the loopback network.
+const NO_ADDRESS: &str = "127.255.255.255:1";
+/// The key of the metadata by which a later run finds the container of a service.
+const CONTAINER_KEY: &str = "container-id";
 /// The number of reports in one `ttl`.
 const REPORTS_PER_TTL: u32 = 6;
 /// The number of further `ttl`s after which the agent removes a service whose lease has failed.
@@ -35,6 +45,8 @@ pub(super) enum AgentError {
     Timeout,
     #[error("another service on this node already has this ID; deregister it, or set the label SERVICE_ID")]
     ForeignId,
+    #[error("cannot move its drain and weight: {0}")]
+    Overrides(#[from] MaintenanceError),
 }
 
 type Result<T = ()> = std::result::Result<T, AgentError>;
@@ -42,6 +54,8 @@ type Result<T = ()> = std::result::Result<T, AgentError>;
 pub(super) struct Registrar {
     lease: Lease,
     started_at: Instant,
+    /// Whether the last connection has ended while a request waited, as one does for a disk that hangs.
+    has_timed_out: bool,
     /// By the ID of the service.
     records: BTreeMap<String, Record>,
 }
@@ -56,6 +70,10 @@ struct Lease {
 #[derive(Default)]
 struct Record {
     registered: Option<ServiceSettings>,
+    /// The ID of the container that the agent's service belongs to. It is empty for none, and `None` until it is needed.
+    owner: Option<String>,
+    /// The overrides that the service must get after a rename, in place of those that its ID has.
+    inherited: Option<Overrides>,
     /// `None` while no container is known.
     state: Option<State>,
     reported_at: Option<Instant>,
@@ -64,13 +82,28 @@ struct Record {
 }
 
 /// A service as the agent has it.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct Found {
+    node: String,
+    name: String,
     has_lease: bool,
-    is_drained: bool,
-    has_weight_override: bool,
+    overrides: Overrides,
     /// Whether one of the two checks fails.
     is_failing: bool,
+}
+
+/// What an operator has set for a service.
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Overrides {
+    /// The reason of the drain, which may be empty.
+    drain: Option<String>,
+    weight: Option<u16>,
+}
+
+impl Overrides {
+    fn is_empty(&self) -> bool {
+        self.drain.is_none() && self.weight.is_none()
+    }
 }
 
 impl Registrar {
@@ -78,7 +111,14 @@ impl Registrar {
         // `/var/run` is a link to `/run`.
         let hash = xxh64(socket.trim_start_matches("/var").as_bytes(), 0);
         let lease = Lease { name: format!("watcher-{:08x}", hash >> 32), ttl };
-        Self { lease, started_at: Instant::now(), records: BTreeMap::new() }
+        Self { lease, started_at: Instant::now(), has_timed_out: false, records: BTreeMap::new() }
+    }
+
+    /// An agent that could not write its disk restarts with older services, whose ports may belong to others by now.
+    pub(super) fn forget_registrations(&mut self) {
+        for record in self.records.values_mut() {
+            record.registered = None;
+        }
     }
 
     /// Sends the differences, and the reports that are due. A rejection concerns only its service, and is no error.
@@ -87,20 +127,35 @@ impl Registrar {
         let own = all.iter().filter(|(_, found)| found.has_lease).map(|(id, _)| id);
         let left_over = own.filter(|id| !plan.services.contains_key(*id));
 
-        // Taking a service out is more urgent than adding one.
-        let mut ids: Vec<_> = left_over.chain(plan.services.keys()).collect();
-        ids.sort_by_key(|id| plan.services.get(*id).is_some_and(|wanted| wanted.state == State::Ready));
         self.records.retain(|id, _| all.contains_key(id) || plan.services.contains_key(id));
+        if mem::take(&mut self.has_timed_out) {
+            self.keep_ready(agent, plan, &all, out).await?;
+        }
+        self.find_owners(agent, &all).await?;
+        let renamed = self.find_renames(plan, &all);
+
+        // A renamed service needs its new ID before it loses the old one. Taking a service out is the next most urgent.
+        let mut ids: Vec<_> = left_over.chain(plan.services.keys()).collect();
+        ids.sort_by_key(|id| {
+            (!renamed.contains(id), plan.services.get(*id).is_some_and(|wanted| wanted.state == State::Ready))
+        });
 
         for id in ids {
-            let (wanted, found) = (plan.services.get(id), all.get(id).copied());
+            let found = all.get(id);
             let record = self.records.entry(id.clone()).or_default();
+            // The owner of the ID may still run under another name, which only the complete plan shows.
+            let wanted = plan.services.get(id).filter(|wanted| {
+                let is_foreign =
+                    record.owner.as_ref().is_some_and(|it| !it.is_empty() && *it != wanted.container_id);
+                plan.is_complete || record.state.is_some() || !is_foreign
+            });
+
             let is_same_state = record.state == wanted.map(|wanted| wanted.state);
             if is_same_state && record.rejected_at.is_some_and(|time| time.elapsed() < RETRY_INTERVAL) {
                 continue;
             }
 
-            let has_ended = plan.is_complete || record.state.is_some();
+            let has_ended = plan.is_complete || record.state.is_some() || record.inherited.is_some();
             let mut update = Update { agent, lease: &self.lease, id, record, out };
             let result = match (wanted, found) {
                 (Some(wanted), _) => update.follow(wanted, found).await,
@@ -114,12 +169,17 @@ impl Registrar {
             match result {
                 Ok(()) => record.rejection.set([]),
                 Err(
-                    error @ (AgentError::ForeignId | AgentError::Call(CallError::Client(Error::Agent(_)))),
+                    error @ (AgentError::ForeignId
+                    | AgentError::Overrides(_)
+                    | AgentError::Call(CallError::Client(Error::Agent(_)))),
                 ) => {
                     record.rejected_at = Some(Instant::now());
                     record.rejection.set([format!("{}: {error}", subject(id, wanted))]);
                 }
-                Err(error) => return Err(error),
+                Err(error) => {
+                    self.has_timed_out = matches!(error, AgentError::Timeout);
+                    return Err(error);
+                }
             }
         }
         Ok(())
@@ -127,6 +187,76 @@ impl Registrar {
 
     pub(super) fn rejections(&self) -> impl Iterator<Item = String> {
         self.records.values().flat_map(|record| record.rejection.current())
+    }
+
+    /// Renews the services of the ready containers. Unlike a change, a report does not wait for the agent's disk.
+    async fn keep_ready(
+        &mut self,
+        agent: &Client,
+        plan: &Plan,
+        all: &BTreeMap<String, Found>,
+        out: &mut Output,
+    ) -> Result {
+        for (id, record) in &mut self.records {
+            let is_ready = plan.services.get(id).is_some_and(|wanted| wanted.state == State::Ready);
+            if let Some(found) = all.get(id).filter(|found| found.has_lease && is_ready) {
+                Update { agent, lease: &self.lease, id, record, out }.keep(found).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the containers of the services that an earlier run has left with overrides.
+    async fn find_owners(&mut self, agent: &Client, all: &BTreeMap<String, Found>) -> Result {
+        for (id, found) in all.iter().filter(|(_, found)| found.has_lease && !found.overrides.is_empty()) {
+            let record = self.records.entry(id.clone()).or_default();
+            if record.owner.is_some() {
+                continue;
+            }
+
+            // One attempt is enough: an agent that cannot list its cluster must not hold up the other services.
+            let owner = record.owner.insert(String::new());
+            let selection = Selection::new(Some(found.name.clone()), Vec::new());
+            let instances = match in_time(services::instances(agent, &selection)).await {
+                Err(AgentError::Call(CallError::Client(Error::Agent(_)))) => continue,
+                result => result?,
+            };
+
+            let own = instances.into_iter().find(|it| it.node == found.node && it.id == *id);
+            *owner = own.and_then(|mut it| it.meta.remove(CONTAINER_KEY)).unwrap_or_default();
+        }
+        Ok(())
+    }
+
+    /// Assigns the overrides of each renamed container to its new IDs, and returns those.
+    fn find_renames<'a>(&mut self, plan: &'a Plan, all: &BTreeMap<String, Found>) -> Vec<&'a String> {
+        let mut moves = Vec::new();
+        for (old, record) in &mut self.records {
+            let (Some(owner), Some(found)) = (&record.owner, all.get(old)) else { continue };
+            if plan.services.get(old).is_some_and(|wanted| wanted.container_id == *owner) {
+                continue;
+            }
+
+            let port = old.find(':').map_or("", |start| &old[start..]);
+            let renamed = plan.services.iter().find(|(id, wanted)| {
+                wanted.container_id == *owner && id.strip_prefix(&wanted.container) == Some(port)
+            });
+            if let Some((new, _)) = renamed.filter(|_| !port.is_empty()) {
+                let pending = record.inherited.replace(Overrides::default());
+                moves.push((new, pending.unwrap_or_else(|| found.overrides.clone())));
+                record.owner = Some(String::new());
+            }
+        }
+
+        // This comes last, because two containers may have swapped their names.
+        let mut renamed = Vec::new();
+        for (new, overrides) in moves {
+            let record = self.records.entry(new.clone()).or_default();
+            record.inherited = Some(overrides);
+            record.owner = Some(plan.services[new].container_id.clone());
+            renamed.push(new);
+        }
+        renamed
     }
 
     async fn services_of(&self, agent: &Client) -> Result<BTreeMap<String, Found>> {
@@ -137,9 +267,14 @@ impl Registrar {
 
             let found = services.entry(id).or_default();
             found.has_lease |= check == self.lease.name;
-            found.is_drained |= item.is_drain();
-            found.has_weight_override |= item.weight_override.is_some();
             found.is_failing |= item.is_failing() && (check == self.lease.name || check == STATE_CHECK);
+            found.overrides.weight = item.weight_override;
+
+            // The agent lists the weight 0 as a drain.
+            if item.is_drain() && (item.weight_override != Some(0) || item.reason != "weight 0") {
+                found.overrides.drain = Some(item.reason);
+            }
+            (found.node, found.name) = (item.node, item.service.unwrap_or_default());
         }
         Ok(services)
     }
@@ -155,16 +290,21 @@ struct Update<'a> {
 }
 
 impl Update<'_> {
-    async fn follow(&mut self, wanted: &Wanted, found: Option<Found>) -> Result {
+    async fn follow(&mut self, wanted: &Wanted, found: Option<&Found>) -> Result {
         let is_ready = wanted.state == State::Ready;
         let is_news = self.record.state.replace(wanted.state) != Some(wanted.state);
         if found.is_some_and(|found| !found.has_lease) {
             return Err(AgentError::ForeignId);
         }
 
+        let is_held = self.inherit(wanted, found).await?;
+
         // A registration passes at first, so it must wait until the container is ready.
-        if is_ready && (found.is_none() || self.record.registered.as_ref() != Some(&wanted.service)) {
-            self.register(&wanted.service).await?;
+        let is_current = self.record.registered.as_ref() == Some(&wanted.service)
+            && self.record.owner.as_ref() == Some(&wanted.container_id);
+        if is_ready && (found.is_none() || !is_current) {
+            self.register(wanted, false).await?;
+            self.record.registered = Some(wanted.service.clone());
             self.log(
                 Some(wanted),
                 &format!("registered as '{}' at {}", wanted.service.name, wanted.endpoint),
@@ -173,8 +313,9 @@ impl Update<'_> {
             self.log(Some(wanted), &wanted.state.to_string());
         }
 
-        let Some(found) = found else { return Ok(()) };
-        if is_news || found.is_failing == is_ready || self.is_report_due() {
+        let is_due =
+            found.is_some_and(|found| is_news || found.is_failing == is_ready || self.is_report_due());
+        if is_held || is_due {
             let result = if is_ready { Ok(()) } else { Err(format!("the container is {}", wanted.state)) };
             self.report(STATE_CHECK, result).await?;
             self.renew().await?;
@@ -182,22 +323,51 @@ impl Update<'_> {
         Ok(())
     }
 
+    /// Sets the overrides that a rename has left for this ID. Returns whether that has registered the service as failing.
+    async fn inherit(&mut self, wanted: &Wanted, found: Option<&Found>) -> Result<bool> {
+        let Some(overrides) = self.record.inherited.clone() else { return Ok(false) };
+        let current = found.map(|found| found.overrides.clone()).unwrap_or_default();
+        self.record.registered = None;
+
+        let is_held = overrides != current || wanted.state != State::Ready;
+        if is_held {
+            self.register(wanted, true).await?;
+        }
+        if overrides.drain != current.drain {
+            // An empty reason would keep the current one.
+            if current.drain.is_some() {
+                in_time(services::set_drained(self.agent, self.id, false)).await?;
+            }
+            if let Some(reason) = &overrides.drain {
+                let reason = &reason[..reason.floor_char_boundary(REASON_MAX)];
+                in_time(maintenance::drain(self.agent, None, Some(self.id), reason)).await??;
+            }
+        }
+        if overrides.weight != current.weight {
+            in_time(maintenance::set_weight(self.agent, None, self.id, overrides.weight)).await??;
+        }
+
+        self.record.inherited = None;
+        Ok(is_held)
+    }
+
     /// A service with an operator's drain or weight is left to its lease, so that both outlast a restart of the container.
-    async fn remove(&mut self, found: Found) -> Result {
+    async fn remove(&mut self, found: &Found) -> Result {
         let is_news = self.record.state.take().is_some();
-        if !found.is_drained && !found.has_weight_override {
+        if found.overrides.is_empty() || self.record.inherited.is_some() {
             in_time(services::deregister(self.agent, self.id)).await?;
+            *self.record = Record::default();
             self.log(None, "removed");
         } else if is_news || !found.is_failing {
             self.report(STATE_CHECK, Err("the container has ended".to_owned())).await?;
-            let kept = if found.has_weight_override { "weight" } else { "drain" };
+            let kept = if found.overrides.weight.is_some() { "weight" } else { "drain" };
             self.log(None, &format!("the container has ended; keeping the {kept}"));
         }
         Ok(())
     }
 
     /// Keeps a service of an earlier run as it is.
-    async fn keep(&mut self, found: Found) -> Result {
+    async fn keep(&mut self, found: &Found) -> Result {
         if !self.is_report_due() {
             return Ok(());
         }
@@ -207,9 +377,11 @@ impl Update<'_> {
         self.renew().await
     }
 
-    async fn register(&mut self, service: &ServiceSettings) -> Result {
+    async fn register(&mut self, wanted: &Wanted, is_held: bool) -> Result {
         let Lease { name, ttl } = self.lease;
-        let mut settings = service.clone();
+        let mut settings = wanted.service.clone();
+        settings.meta.insert(CONTAINER_KEY.to_owned(), wanted.container_id.clone());
+
         for (name, remove_after) in [(STATE_CHECK, Duration::ZERO), (name.as_str(), *ttl * REMOVAL_TTLS)] {
             let mut check = CheckSettings::default();
             check.name = name.to_owned();
@@ -217,9 +389,14 @@ impl Update<'_> {
             check.remove_after = remove_after.into();
             settings.checks.push(check);
         }
+        if is_held {
+            let mut check = CheckSettings::default();
+            (check.name, check.tcp) = (RENAME_CHECK.to_owned(), NO_ADDRESS.to_owned());
+            settings.checks.push(check);
+        }
 
         in_time(services::register(self.agent, &settings)).await?;
-        self.record.registered = Some(service.clone());
+        self.record.owner = Some(wanted.container_id.clone());
         Ok(())
     }
 

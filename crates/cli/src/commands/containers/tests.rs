@@ -42,6 +42,7 @@ fn labels_select_names_and_ports() {
         ("traefik.enable=false\ntraefik.a=b", ONE, ""),
         ("SERVICE_NAME=a b\nSERVICE_IGNORE=true", "", ""),
         ("SERVICE_NAME=web\nSERVICE_ID=", ONE, "web shop-1:80 10.0.0.1:3000"),
+        ("SERVICE_NAME=", TWO, "shop-v2 shop-1:80 10.0.0.1:3000"),
         ("SERVICE_ID=a", ONE, "shop-v2 a 10.0.0.1:3000"),
         (
             "SERVICE_NAME=web\nSERVICE_443_NAME=tls",
@@ -107,7 +108,7 @@ fn labels_become_tags_metadata_and_checks() {
         SERVICE_CHECK_TCP=true\nSERVICE_CHECK_INTERVAL=2s\nSERVICE_CHECK_TLS_SKIP_VERIFY=true\n\
         SERVICE_CHECK_DEREGISTER_AFTER=1m\nSERVICE_3000_NAME=host-port\nSERVICE_CHECK_GRPC=true\n\
         SERVICE_CHECK_GRPC_USE_TLS=true";
-    let Parsed { services, warnings } = parsed(labels, ONE).expect("valid");
+    let Parsed { services, warnings, .. } = parsed(labels, ONE).expect("valid");
     let service = &services[0];
     assert_eq!(json!([service.tags, service.meta, service.weight]), json!([["a", "b,c"], {"team": "y"}, 3]));
 
@@ -129,6 +130,207 @@ fn one_service_gets_the_labels_of_traefik_with_the_published_port() {
         services[1].tags,
         ["traefik.http.routers.a.rule=Host(`a`) || Host(`b`)", &format!("{TRAEFIK_PORT}=3001")]
     );
+}
+
+const ROUTER: &str = "traefik.http.routers.a.rule=R";
+const CHECK: &str = "traefik.http.services.a.loadbalancer.healthcheck";
+
+/// Each service with its tags, and then the problems. The image exposes port 80.
+fn routed(labels: &str, ports: &str) -> String {
+    let mut document = document(labels, ports);
+    document["Config"]["ExposedPorts"]["80/tcp"] = json!({});
+
+    let plan = Plan::new(&inventory(&[document]), NODE);
+    let services = plan.services.iter().map(|(id, it)| format!("{id} {} {:?}", it.endpoint, it.service.tags));
+    Vec::from_iter(services.chain(plan.problems())).join(", ").replace('"', "")
+}
+
+#[test]
+fn router_without_a_port_label_never_leads_to_another_port() {
+    let refusal = "Traefik takes the lowest exposed port, but port 80";
+    let tcp = "traefik.tcp.services.db.loadbalancer.server.port";
+    for (labels, ports, wanted) in [
+        (String::new(), "9100=:1", format!("container 'shop-1' is not registered: {refusal}")),
+        (format!("{tcp}=5432"), "5432=:1", format!("container 'shop-1' is not registered: {refusal}")),
+        (
+            "SERVICE_9100_NAME=metrics".into(),
+            "9100=:1",
+            format!("shop-1:9100 10.0.0.1:1 [], container 'shop-1' is hidden from Traefik: {refusal}"),
+        ),
+        (
+            "SERVICE_ADDRESS=10.0.0.9".into(),
+            "9100=:1",
+            format!("shop-1:9100 10.0.0.9:1 [], container 'shop-1' is hidden from Traefik: {refusal}"),
+        ),
+        ("SERVICE_NAME=web".into(), "80=127.0.0.1:1 9100=:2", "shop-1:9100 10.0.0.1:2 [], ".into()),
+        (
+            "SERVICE_80_IGNORE=1\nSERVICE_9100_NAME=a_b".into(),
+            "80=:1 9100=:2",
+            format!(
+                "shop-1:9100 10.0.0.1:2 [{ROUTER}, traefik.http.services.a-b.loadbalancer.server.port=1]"
+            ),
+        ),
+        (
+            format!("{tcp}=5432"),
+            "80=:1 5432=:2",
+            format!(
+                "shop-1:5432 10.0.0.1:2 [{ROUTER}, {tcp}=2, traefik.http.services.shop-1.loadbalancer.server.port=1]"
+            ),
+        ),
+        (
+            "traefik.udp.routers.b.entrypoints=dns".into(),
+            "80=:1 53/udp=:2",
+            format!(
+                "shop-1:80 10.0.0.1:1 [{ROUTER}, traefik.udp.routers.b.entrypoints=dns, \
+                 traefik.udp.services.shop-1.loadbalancer.server.port=2]"
+            ),
+        ),
+        (
+            "SERVICE_PORT=8080".into(),
+            "8080=:1",
+            format!(
+                "shop-1:8080 10.0.0.1:1 [{ROUTER}], container 'shop-1': Traefik gets port 8080 from SERVICE_PORT"
+            ),
+        ),
+    ] {
+        let found = routed(&format!("{ROUTER}\n{labels}"), ports);
+        assert!(found.starts_with(&wanted), "{labels}: {found}");
+    }
+}
+
+#[test]
+fn ports_for_traefik_must_share_the_address_of_the_service() {
+    let labels = format!("{TRAEFIK_PORT}=80\ntraefik.http.services.b.loadbalancer.server.port=81");
+
+    assert!(routed(&labels, "80=:1 81=10.9.9.9:2").contains("port 81 is not published on 10.0.0.1"));
+    assert!(routed(&labels, "80=10.9.9.9:1 81=:2").ends_with("b.loadbalancer.server.port=2]"));
+}
+
+#[test]
+fn health_check_of_traefik_reaches_no_other_port_of_the_host() {
+    for (port, ports, wanted) in [
+        (80, "80=:1", format!("=1, {CHECK}.path=/]")),
+        (80, "80", format!("=80, {CHECK}.path=/, {CHECK}.port=80]")),
+        (81, "80=:1 81=:81", format!("=1, {CHECK}.path=/, {CHECK}.port=81]")),
+        (
+            81,
+            "80=:1 81=:2",
+            format!("=1], container 'shop-1': label {CHECK}.port=81: Traefik's health check"),
+        ),
+        (81, "80=:1", "use a HEALTHCHECK, or add -p 81:81".into()),
+    ] {
+        let found = routed(&format!("{TRAEFIK_PORT}=80\n{CHECK}.path=/\n{CHECK}.port={port}"), ports);
+        assert!(found.contains(&wanted), "{ports}: {found}");
+    }
+}
+
+#[test]
+fn labels_for_other_containers_need_no_port() {
+    let middleware = "traefik.http.middlewares.m.compress=true";
+    let unrouted = format!("[{middleware}, traefik.http.routers.shop-1.service=noop@internal]");
+    for labels in
+        ["traefik.http.routers.a.service=api@internal", "traefik.http.services.a.loadbalancer.server.url=u"]
+    {
+        assert_eq!(routed(labels, "9100=:1"), format!("shop-1:traefik 10.0.0.1:9 [{labels}]"));
+    }
+
+    assert_eq!(routed(middleware, "9100=:1"), format!("shop-1:traefik 10.0.0.1:9 {unrouted}"));
+    assert_eq!(
+        routed(&format!("{middleware}\nSERVICE_NAME=shop-1"), "9100=:1"),
+        format!("shop-1:9100 10.0.0.1:1 {unrouted}")
+    );
+    let with_dummy = routed(&format!("{middleware}\n{TRAEFIK_PORT}=9999"), "");
+    assert!(
+        with_dummy.contains(&format!("{unrouted}, container 'shop-1': a service is left out")),
+        "{with_dummy}"
+    );
+}
+
+#[test]
+fn reference_to_the_provider_for_docker_is_resolved_or_reported() {
+    let found = routed(
+        "traefik.http.middlewares.own.compress=true\ntraefik.http.routers.a.middlewares=own@docker,b@file,c@docker",
+        ONE,
+    );
+    assert!(
+        found.contains("middlewares=own,b@file,c@docker]") && found.ends_with("remove @docker"),
+        "{found}"
+    );
+}
+
+#[test]
+fn container_in_the_network_of_another_has_only_its_own_ports() {
+    let planned = |labels: &str, owner: Option<Value>| {
+        let mut document = document(labels, "");
+        document["HostConfig"]["NetworkMode"] = "container:vpn".into();
+        let mut guest = container(document);
+        guest.join_network(owner.map(container));
+
+        let parsed = parse(&guest, NODE, validate).map_err(|error| error.to_string())?;
+        Ok::<_, String>(Vec::from_iter(parsed.services.iter().map(|service| service.port)))
+    };
+    let vpn = document("", TWO);
+    let mut restarted = vpn.clone();
+    restarted["State"]["StartedAt"] = "1970-01-01T00:02:00Z".into();
+
+    assert_eq!(planned("SERVICE_443_NAME=a", Some(vpn.clone())), Ok(vec![3001]));
+    assert_eq!(planned("SERVICE_PORT=81", Some(document("", "80"))), Ok(vec![81]));
+    for (labels, owner, cause) in [
+        (ROUTER, Some(vpn.clone()), "exposes none"),
+        ("SERVICE_NAME=a", Some(vpn.clone()), "no port that container 'shop-1' publishes"),
+        ("SERVICE_PORT=81", Some(vpn), "add -p 81 there"),
+        ("SERVICE_PORT=80", Some(restarted), "stopped or restarted"),
+        ("SERVICE_PORT=80", None, "stopped or restarted"),
+    ] {
+        let error = planned(labels, owner).expect_err(cause);
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn container_of_compose_run_counts_only_with_published_ports() {
+    let labels = "com.docker.compose.oneoff=True\nSERVICE_PORT=80\nSERVICE_ADDRESS=10.0.0.9";
+    for (ports, wanted) in [("", ""), ("80", ""), (ONE, "shop-v2 shop-1:80 10.0.0.9:3000")] {
+        assert_eq!(planned(&[document(labels, ports)], "10.0.0.1"), wanted);
+    }
+    assert!(parsed(labels, "9229=:1").is_err_and(|error| error.contains("add -p 80")));
+}
+
+/// The state after inspections that each find these fields in `State`.
+fn state_after(inspections: &[&Value]) -> Option<State> {
+    let mut inventory = Inventory::default();
+    for fields in inspections {
+        let mut document = document("SERVICE_NAME=a", ONE);
+        for (key, value) in fields.as_object().expect("an object") {
+            document["State"][key] = value.clone();
+        }
+        inventory.update("0", Some(container(document)));
+    }
+    inventory.entries().next().map(|entry| entry.state)
+}
+
+#[test]
+fn only_a_running_container_that_is_healthy_or_has_no_check_is_ready() {
+    for (fields, wanted) in [
+        (json!({"Running": true, "Health": {"Status": "", "Log": null}}), State::Ready),
+        (json!({"Running": false, "Health": {"Status": "healthy"}}), State::Stopping),
+        (json!({"Running": true, "Health": {"Status": "stopped"}}), State::Stopping),
+        (json!({"Running": true, "Health": {"Status": "reset"}}), State::Unhealthy),
+        (json!({"Running": false, "Status": "paused"}), State::Paused),
+    ] {
+        assert_eq!(state_after(&[&fields]), Some(wanted), "{fields}");
+    }
+}
+
+#[test]
+fn restart_of_docker_keeps_the_health_of_a_process() {
+    let [healthy, unhealthy, starting] =
+        ["healthy", "unhealthy", "starting"].map(|status| json!({"Health": {"Status": status}}));
+    let new_process = json!({"StartedAt": "1970-01-01T00:02:00Z", "Health": {"Status": "starting"}});
+
+    assert_eq!(state_after(&[&healthy, &starting, &starting]), Some(State::Ready));
+    assert_eq!(state_after(&[&unhealthy, &starting]), Some(State::Unhealthy));
+    assert_eq!(state_after(&[&healthy, &new_process]), Some(State::Starting));
 }
 
 #[test]
@@ -210,7 +412,7 @@ fn only_a_recent_signal_to_stop_this_process_takes_a_container_out() {
 }
 
 const LABELS: &str = "((SERVICE_(8[01]_|0_)?(NAME|ID|TAGS|PORT|ADDRESS|WEIGHT|IGNORE|CHECK_(HTTPS?|TCP|GRPC|INTERVAL)|.{0,3})\
-    |traefik\\.(enable|udp\\.loadbalancer\\.server\\.port|.{0,3}))=(8[01]|true|2s|::1|shop-1:81|/[a/@,\\\\]{0,4}|.{0,6})\n){1,4}";
+    |traefik\\.(enable|(udp|http)\\.(services|routers|middlewares)\\.[ab]\\.(service|loadbalancer\\.(server|healthcheck)\\.port)|.{0,3}))=(8[01]|true|2s|::1|shop-1:81|/[a/@,\\\\]{0,4}|.{0,6})\n){1,4}";
 const PORTS: &str = "(8[01](/udp)?(=(|::|0\\.0\\.0\\.0|127\\.0\\.0\\.1|fd00::1):[0-9]{1,5})? ){0,3}";
 
 proptest! {
