@@ -277,8 +277,10 @@ def bad_container_affects_no_other(watcher):
 
 def agent_on_ipv6_without_data_gets_services_again(agent, docker, podman):
     """The agent has two watchers. It is on another machine, so no check of a label passes."""
+    podman.command("network create --ipv6 dual")
+    podman.run("dual", "--network dual -p 8080 -l SERVICE_NAME=shop")
     watchers = [Watcher(f"ipv6-{engine.name}", agent, engine) for engine in (docker, podman)]
-    until("the services of both engines", lambda: {"direct:8080", "other:8080"} <= instances(agent).keys())
+    until("the services of both engines", lambda: {"direct:8080", "dual:8080"} <= instances(agent).keys())
     agent.stop()
     agent.start()
     await_status(agent, "web", "passing")

@@ -118,7 +118,8 @@ class Docker(Engine):
 class Podman(Engine):
     def server(self):
         # Podman's default limits can be above those that this process may set.
-        write(f"{self.folder}/containers.conf", '[containers]\ndefault_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]\n')
+        limits = 'default_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]'
+        write(f"{self.folder}/containers.conf", f'[containers]\n{limits}\n[network]\nnetwork_config_dir = "{self.folder}/networks"\n')
         folders = f"--root={self.folder}/data --runroot={self.folder}/run --tmpdir={self.folder}/tmp"
         drivers = "--storage-driver=vfs --cgroup-manager=cgroupfs --events-backend=file --runtime=runc"
         return f"env CONTAINERS_CONF={self.folder}/containers.conf podman {folders} {drivers} system service --time=0 unix://{self.socket}"
