@@ -170,6 +170,13 @@ def only_database_shuts_down(victim):
     victim.command("services deregister postgres")
 
 
+@fault("service-gone")
+def only_database_expires(victim):
+    victim.command("services register -name=postgres -port=5432 -ttl=2s -remove-after=1s")
+    yield
+    victim.observer.command("services forget postgres")
+
+
 @fault(exit_code=0)
 def database_is_retired(victim):
     add_database(victim)

@@ -49,6 +49,7 @@ class Machine(Agent):
         self.is_drained = False
         self.has_job = False
         self.has_full_disk = False
+        self.was_wiped = False
 
         write(f"{name}/out.j2", TEMPLATE)
         self.move_to(host)

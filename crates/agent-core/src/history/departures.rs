@@ -1,4 +1,5 @@
 //! The services that members still had when they left. The entry of the leave keeps them, so they survive a restart.
+//! The [losses](super::losses) end in the same ways.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,6 +33,15 @@ impl History {
 
     /// The services that members had when they left, each in lower case and with its member. The latest is first.
     pub(crate) fn departed_services(&self) -> Vec<(String, Name)> {
+        self.missed_services(Topic::Membership)
+    }
+
+    /// Like [`Self::departed_services`], for those that members have lost.
+    pub(crate) fn lost_services(&self) -> Vec<(String, Name)> {
+        self.missed_services(Topic::Prune)
+    }
+
+    fn missed_services(&self, topic: Topic) -> Vec<(String, Name)> {
         let state = self.state();
         let is_current = |entry: &&Entry| {
             !entry.services.is_empty()
@@ -39,7 +49,7 @@ impl History {
         };
 
         let (mut seen, mut departed) = (BTreeSet::new(), Vec::new());
-        for entry in state.queues.of_topic(Topic::Membership).rev().filter(is_current) {
+        for entry in state.queues.of_topic(topic).rev().filter(is_current) {
             let names = entry.services.iter().filter(|name| seen.insert(name.as_str()));
             departed.extend(names.map(|name| (name.clone(), entry.subject.node.clone())));
         }
@@ -56,6 +66,12 @@ impl History {
         self.state().end_departure(member);
         self.record_action(Change::Removed, Action::new(&member.to_string(), String::new()));
     }
+
+    /// Retires a service on all agents.
+    pub(crate) fn record_retirement(&self, service: &str) {
+        self.state().retire(service);
+        self.record_action(Change::ServiceDeregistered, Action::new(service, String::new()));
+    }
 }
 
 impl State {
@@ -71,6 +87,10 @@ impl State {
 
         let is_peer = member.name != self.local;
         for entry in entries {
+            if matches!(entry.change, Change::ForcedOut | Change::Removed) {
+                self.drop_registry(&member.name);
+            }
+
             match (entry.change, entry.topic) {
                 (Change::Left, Topic::Membership) if is_peer => entry.services = self.services_of(member),
                 (Change::Joined | Change::Removed, _) => self.end_departure(&member.name),
@@ -113,12 +133,14 @@ impl State {
     }
 
     fn forget_until(&mut self, last: i64, service: &str) {
-        for entry in self.queues.of_topic_mut(Topic::Membership).filter(|entry| entry.position <= last) {
-            if let Some(position) = entry.services.iter().position(|name| name.eq_ignore_ascii_case(service))
-            {
-                entry.services.remove(position);
-                entry.is_written = false;
-                self.changes.send_replace(());
+        let is_named = |name: &String| name.eq_ignore_ascii_case(service);
+        for topic in [Topic::Membership, Topic::Prune] {
+            for entry in self.queues.of_topic_mut(topic).filter(|entry| entry.position <= last) {
+                if let Some(position) = entry.services.iter().position(is_named) {
+                    entry.services.remove(position);
+                    entry.is_written = false;
+                    self.changes.send_replace(());
+                }
             }
         }
     }

@@ -9,6 +9,7 @@ mod actions;
 mod departures;
 pub mod document;
 mod file;
+mod losses;
 mod reader;
 mod records;
 mod reports;
@@ -49,6 +50,7 @@ use tokio::time::sleep_until;
 
 pub(crate) use self::departures::DepartureRules;
 use self::file::HistoryFile;
+use self::losses::Registry;
 pub use self::reader::Reader;
 use self::records::{entry_record, state_record};
 pub use self::stored::HandedHistory;
@@ -99,6 +101,9 @@ struct State {
     check_errors: BTreeMap<Name, String>,
     /// By member. That of a failed member stays, so its return lists only what has changed meanwhile.
     announced: BTreeMap<Name, Announced>,
+    registry: Registry,
+    /// The names of the registered services of each member, also while it is away.
+    registered: BTreeMap<Name, Vec<String>>,
     /// The stalled time of the node for which there are entries.
     stalled: Duration,
     token_requests: TokenRequests,
@@ -143,6 +148,7 @@ impl History {
         state.horizon = end.map_or(state.horizon, micros).min(state.horizon);
         state.restored = Restored::of(&entries, &state.local);
         state.sites = Sites::of(&entries);
+        state.registry = Registry::of(&entries, &state.local);
         for entry in entries {
             state.position += 1;
             state.queues.push(Entry { position: state.position, ..entry });
@@ -260,6 +266,11 @@ impl History {
     fn record_missing_services(&self, node: &Name) {
         let mut state = self.state();
         for entry in state.restored.deregistrations(node) {
+            // A crash can lose the entry of a deregistration.
+            if *node == state.local {
+                state.registry.follow(&entry);
+                state.update_after(Duration::ZERO);
+            }
             state.push(entry);
         }
     }
@@ -287,7 +298,7 @@ impl History {
         let mut restored = self.state().restored.take_services(node);
         let reports = reports::read(node, previous.as_ref().map(Announced::state), &member_state);
         let Comparison { entries, renamed, announcement, announced } =
-            compare(node, previous, &mut restored, member_state);
+            compare(node, previous, &mut restored, member_state.clone());
 
         let mut state = self.state();
         state.restored.keep_services(node, restored);
@@ -303,6 +314,7 @@ impl History {
         for entry in entries {
             if entry.action.is_some() { state.add_action(entry) } else { state.push(entry) }
         }
+        state.follow_registry(node, &member_state);
     }
 
     /// Records a stall if the sum of the node's stalls has grown. Must be called after each iteration of its driver.
@@ -435,6 +447,8 @@ impl State {
             excluded: BTreeSet::new(),
             check_errors: BTreeMap::new(),
             announced: BTreeMap::new(),
+            registry: Registry::default(),
+            registered: BTreeMap::new(),
             stalled: Duration::ZERO,
             token_requests: TokenRequests::default(),
             write_failure: None,
@@ -452,7 +466,9 @@ impl State {
             entry.token = self.token_requests.take(&entry);
         }
 
-        if let (Change::ServiceDeregistered, Some(service)) = (entry.change, &entry.service) {
+        if let (Change::ServiceDeregistered, Some(service)) = (entry.change, &entry.service)
+            && !self.is_registered(&entry.subject.node, &service.to_string())
+        {
             self.retire(&service.to_string());
         }
 

@@ -10,10 +10,12 @@ use serfdom::trust::Right;
 use serfdom::{Name, Serf};
 use serfdom_discovery::history::action::keys::KeySummary;
 use serfdom_discovery::history::action::{Action, micros};
-use serfdom_discovery::history::entry::{Change, Entry, Topic, shortened};
+use serfdom_discovery::history::entry::{Change, Entry, shortened};
 use serfdom_discovery::history::reports::announced_topic;
 use serfdom_discovery::history::series::Added;
-use serfdom_discovery::service::announcement::{ACTION_PREFIX, AnnouncedState, part_of};
+use serfdom_discovery::service::announcement::{
+    ACTION_PREFIX, AnnouncedState, REGISTRY_KEY, further_record, part_of,
+};
 use tokio::time::{sleep, sleep_until};
 
 use super::{History, State};
@@ -44,9 +46,23 @@ impl History {
             }
 
             let records = self.state().begin_update();
+            let registry = self.state().registry.record();
+            write_registry(&serf, registry).await;
             write_records(&serf, records).await;
             sleep(WRITE_PAUSE).await;
         }
+    }
+}
+
+async fn write_registry(serf: &Serf, record: Option<Vec<u8>>) {
+    let states = serf.member_states();
+    if further_record(&states.local(), REGISTRY_KEY) == record.as_deref() {
+        return;
+    }
+
+    let change = (part_of(REGISTRY_KEY), REGISTRY_KEY.to_owned(), record);
+    if let Err(error) = states.update_parts(vec![change]).await {
+        log::debug!(target: "agent", "cannot announce the names of the registered services: {error}");
     }
 }
 
@@ -91,6 +107,7 @@ fn decode(node: &Name, state: &AnnouncedState, record: &[u8]) -> Option<Entry> {
     let is_allowed = match (change, &action.name) {
         (Change::Query, Some(name)) => state.allows(Right::Query, name),
         (Change::Event, Some(name)) => state.allows(Right::Event, name),
+        (Change::ServiceDeregistered, name) => state.allows(Right::Service, name.as_ref()?),
         (Change::WeightChanged, _) => state.allows(Right::Service, action.service.as_ref()?),
         _ => true,
     };
@@ -146,8 +163,10 @@ impl State {
             (known.action, known.is_written) = (entry.action, false);
             self.keep(Added::Extended(span));
         } else if action.last >= self.horizon {
-            if let (Topic::Prune, Some(member)) = (entry.topic, &entry.subject.series) {
-                self.end_departure(member);
+            match (entry.change, &entry.subject.series) {
+                (Change::Removed, Some(member)) => self.end_departure(member),
+                (Change::ServiceDeregistered, Some(service)) => self.retire(&service.to_string()),
+                _ => {}
             }
             self.keep(Added::New(Box::new(entry)));
         }

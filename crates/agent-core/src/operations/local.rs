@@ -1,12 +1,14 @@
 //! Changes the services and checks of this node.
 
 use serfdom_client::operations;
-use serfdom_client::remote::services::{Applied, Deregister, DrainService, Register, ReportService};
+use serfdom_client::remote::services::{
+    Applied, Deregister, DrainService, ForgetService, Register, ReportService,
+};
 use serfdom_client::remote::wire::Drain;
 use serfdom_config::consul::check::ConsulCheck;
 use serfdom_config::consul::definition::ConsulService;
 use serfdom_config::service::Written;
-use serfdom_config::tokens::Need;
+use serfdom_config::tokens::{Need, Right};
 use serfdom_discovery::check;
 use serfdom_discovery::check::service::Origin;
 use serfdom_discovery::definition::{Definition, InvalidDefinition, Json, NODE_ID, Source};
@@ -71,6 +73,19 @@ impl Execute for Deregister {
     async fn execute(caller: Caller, id: Self::Request) -> Outcome<Self::Response> {
         let warning = caller.local().deregister(&id).await?;
         Ok(applied(id, warning))
+    }
+}
+
+impl Execute for ForgetService {
+    fn authorize(access: &Access, name: &Self::Request) -> Outcome<()> {
+        access.require(Need::Name(Right::Service, name))?;
+        access.log_write("forget-service", name, 1);
+        Ok(())
+    }
+
+    async fn execute(caller: Caller, name: Self::Request) -> Outcome<Self::Response> {
+        caller.core.forget_service(&name);
+        Ok(())
     }
 }
 

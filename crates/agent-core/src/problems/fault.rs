@@ -44,7 +44,7 @@ impl Fault {
         problem.node = lossy(node);
         problem.address = address.to_string();
         problem.severity = self.severity();
-        if let Self::ServiceGone { service, .. } = self {
+        if let Self::ServiceGone { service, .. } | Self::ServiceLost { service, .. } = self {
             problem.service = Some(service.clone());
         }
         problem
@@ -272,6 +272,9 @@ faults! {
         "`serf history {name}` shows what happened. If it is gone for good, run `serf force-leave {name}`.";
     ServiceGone { service: String, name: String }: "service-gone", "It has left, and had the last instance of '{service}'.",
         "Start it again. If you have retired the service, run `serf force-leave -prune {name}`.";
+    ServiceLost { service: String, word: String }: "service-gone",
+        "It had the last instance of '{service}', which vanished without being deregistered.",
+        "Register it again. If you have retired the service, run `serf services forget {word}`.";
     InvalidTag { text: String }: "invalid-tag", "Its {text}.", "Change the tag in its configuration, or with `serf tags` there.";
     JoinFailing { error: String }: "join-failing", "It is alone, and cannot join its cluster: {error}.",
         "Run `serf doctor`, which probes the join addresses, or `serf doctor ADDRESS`.";

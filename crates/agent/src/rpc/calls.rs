@@ -71,6 +71,7 @@ const ROUTES: &[Route] = &[
     waiting::<services::AwaitInstances>(),
     ordered::<services::Register>(),
     ordered::<services::Deregister>(),
+    ordered::<services::ForgetService>(),
     ordered::<services::ReportService>(),
     ordered::<services::DrainService>(),
     ordered::<trust::TrustStatus>(),

@@ -52,7 +52,7 @@ fn help_without_a_known_subcommand_lists_them_all() {
         let help = printed(line, 0);
         assert_eq!(
             entries(&help, "Subcommands:").join(" "),
-            "list watch register deregister pass fail weight"
+            "list watch register deregister forget pass fail weight"
         );
         assert!(help.contains("For pass and fail: "), "{line}: {help}");
     }

@@ -391,3 +391,101 @@ fn service_of_a_member_that_has_left_is_missed_across_a_restart_until_a_prune() 
     wait_missed(&a, false);
     wait_missed(&b, false);
 }
+
+/// Waits until the agents miss exactly these services.
+fn wait_gone(agents: &[&Host], wanted: &[&str]) {
+    for agent in agents {
+        until(&format!("{} misses {wanted:?}", agent.name), || {
+            let status: Value =
+                serde_json::from_slice(&agent.cli("status", &["-format=json"]).stdout).ok()?;
+            let gone = status["problem_list"].as_array()?.iter().filter(|it| it["code"] == "service-gone");
+            let mut gone = Vec::from_iter(gone.filter_map(|it| it["service"].as_str()));
+            gone.sort_unstable();
+            (gone == wanted).then_some(())
+        });
+    }
+}
+
+/// Waits until an agent lists exactly these services.
+fn wait_services(agent: &Host, wanted: &[&str]) {
+    until(&format!("{} lists {wanted:?}", agent.name), || {
+        let listed: Vec<Value> =
+            serde_json::from_slice(&agent.cli("services", &["-format=json"]).stdout).ok()?;
+        listed.iter().map(|it| &it["name"]).eq(wanted).then_some(())
+    });
+}
+
+#[test]
+fn expired_service_is_missed_until_it_returns_or_is_forgotten_but_a_retired_one_is_not() {
+    let mut a = Agent::started(Program::Ours, "a", &["-data-dir=data"]);
+    let [b, c] = ["b", "c"].map(|name| InProcess::start(name, json!({})));
+    let register = |agent: &Host, name: &str| {
+        succeed(agent, &format!("services register -name={name} -port=1 -ttl=1h -remove-after=2s"));
+    };
+    for agent in [&b, &c] {
+        agent.join(&a);
+        register(agent, "postgres");
+    }
+    for name in ["cache", "drained"] {
+        register(&b, name);
+    }
+    succeed(&b, "services register -name=retired -port=1 -ttl=1h -remove-after=1h");
+    wait_services(&a, &["cache", "drained", "postgres", "retired"]);
+
+    succeed(&b, "drain -service=drained on");
+    for name in ["cache", "drained", "postgres", "retired"] {
+        succeed(&b, &format!("services fail {name}"));
+    }
+    succeed(&b, "services deregister retired");
+    succeed(&c, "services fail postgres");
+    wait_services(&a, &[]);
+    wait_gone(&[&a, &b, &c], &["cache", "postgres"]);
+    assert_eq!(a.cli("status", &[]).status.code(), Some(2));
+
+    register(&c, "cache");
+    wait_services(&a, &["cache"]);
+    wait_gone(&[&a, &b, &c], &["postgres"]);
+    succeed(&c, "services deregister cache");
+    wait_services(&a, &[]);
+    wait_gone(&[&a, &b, &c], &["postgres"]);
+
+    a.signal("-INT");
+    a.exit_code();
+    a.start(&[]);
+    a.join(&b);
+    wait_gone(&[&a], &["postgres"]);
+
+    succeed(&b, "services forget postgres");
+    wait_gone(&[&a, &b, &c], &[]);
+}
+
+#[test]
+fn registered_service_is_missed_when_its_member_returns_without_it() {
+    for signal in ["-KILL", "-INT"] {
+        let a = InProcess::start("a", json!({}));
+        let mut db = Agent::new(Program::Ours, "db", &["-config-file=config.json"]);
+        db.write("config.json", &json!({"services": [{"name": "configured", "port": 1}]}).to_string());
+        db.start(&[]);
+        db.join(&a);
+        for name in ["postgres", "retired"] {
+            succeed(&db, &format!("services register -name={name} -port=1"));
+        }
+        wait_services(&a, &["configured", "postgres", "retired"]);
+        succeed(&db, "services deregister retired");
+        // No command shows the announced names, so wait for an action that is announced after them.
+        succeed(&db, "reload");
+        until("the reload", || succeed(&a, "history").contains("reloaded").then_some(()));
+
+        db.signal(signal);
+        db.exit_code();
+        db.write("config.json", "{}");
+        db.start(&[]);
+        db.join(&a);
+        a.wait_status("db", "alive");
+        wait_services(&a, &[]);
+        wait_gone(&[&a], &["postgres"]);
+
+        succeed(&db, "services forget postgres");
+        wait_gone(&[&a], &[]);
+    }
+}

@@ -419,6 +419,8 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::SERVICES_DEREGISTER, json!("web")), SERVICE),
         (call(name::SERVICES_REGISTER, json!({"id": "db", "name": "web", "port": 80})), NONE),
         (call(name::SERVICES_DEREGISTER, json!("db")), NONE),
+        (call(name::SERVICES_FORGET, json!("web")), SERVICE),
+        (call(name::SERVICES_FORGET, json!("db")), NONE),
         (call(name::SERVICES_DRAIN, json!({"id": "db", "drained": true})), NONE),
         (call(name::SERVICES_REPORT, json!({"id": "db", "result": {"Ok": null}})), NONE),
         (call(name::MAINTENANCE_RESTART, json!({"body": {"run_id": 0}})), NONE),

@@ -45,6 +45,7 @@ pub mod name {
     pub const SERVICES_OPEN: &str = "services-open";
     pub const SERVICES_REGISTER: &str = "services-register";
     pub const SERVICES_DEREGISTER: &str = "services-deregister";
+    pub const SERVICES_FORGET: &str = "services-forget";
     pub const SERVICES_REPORT: &str = "services-report";
     pub const SERVICES_DRAIN: &str = "services-drain";
 

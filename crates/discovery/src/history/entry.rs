@@ -48,7 +48,7 @@ pub struct Entry {
     pub token: Option<String>,
     /// What a client has done, if the entry is about that.
     pub action: Option<Box<Action>>,
-    /// For a leave, the names of the services that went with the member, until it returns or they are retired.
+    /// For a leave or a loss, the names of the services that are gone, until they return or are retired.
     pub services: Vec<String>,
     /// Whether the writer of the file has received the entry as it is now.
     pub is_written: bool,
@@ -134,7 +134,7 @@ pub enum Topic {
     Values,
     /// Roles, invitations and the encryption key.
     Security,
-    /// The prunes of members that had left with services. They are never listed.
+    /// Lost services, and the commands that end the wait for a service that is gone. They are never listed.
     Prune,
 }
 

@@ -15,7 +15,7 @@ pub fn announced_topic(change: Change) -> Option<Topic> {
         Change::WeightChanged => Topic::Weight,
         Change::Reloaded | Change::ReloadRejected => Topic::Reload,
         Change::RoleChanged | Change::Invited | Change::Revoked | Change::KeyRotated => Topic::Security,
-        Change::Removed => Topic::Prune,
+        Change::Removed | Change::ServiceDeregistered => Topic::Prune,
         _ => return None,
     })
 }

@@ -53,7 +53,7 @@ impl Restored {
         let local = shortened(local);
 
         let mut restored = Self::default();
-        for entry in entries.iter().filter(|entry| entry.action.is_none()) {
+        for entry in entries.iter().filter(|entry| entry.action.is_none() && entry.topic != Topic::Prune) {
             match &entry.subject.service_id {
                 Some(id) => restored.follow_service(id, entry),
                 None => restored.follow_member(entry, entry.subject.node == local),

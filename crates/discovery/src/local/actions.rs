@@ -21,7 +21,7 @@ pub enum Action {
     Write(Write),
 }
 
-/// What has happened to the checks, for the metrics and the history.
+/// What has happened to the services and checks, for the metrics, the history and the list of problems.
 #[derive(Debug)]
 pub enum Event {
     /// The owner now has exactly these checks, each with whether it fails. See [`CheckKey::service`].
@@ -30,6 +30,8 @@ pub enum Event {
     Result { check: CheckKey, has_failed: bool, is_failing: bool },
     /// The latest error of a check of the node, with the output of its command. Only this node may show it.
     Output { check: String, error: String },
+    /// `remove_after` is about to remove the service with this ID, which nobody has drained.
+    Expired(String),
 }
 
 /// Identifies a check on this node.

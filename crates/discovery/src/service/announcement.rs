@@ -21,6 +21,8 @@ pub(super) const CHECKS_KEY: &str = "serfdom:checks";
 const DRAIN_KEY: &str = "serfdom:drain";
 /// The key of the problems that an agent reports about itself. It is always in its further part.
 pub const PROBLEMS_KEY: &str = "serfdom:problems";
+/// The key of the names that an agent's clients have registered and deregistered. It is always in its further part.
+pub const REGISTRY_KEY: &str = "serfdom:registry";
 /// The keys of the actions that an agent reports for the history begin with this. All are in the part of this prefix.
 pub const ACTION_PREFIX: &str = "serfdom:action:";
 /// A reader looks at this many of those records. No more fit into the room that an agent gives them.
@@ -106,6 +108,11 @@ impl AnnouncedState {
             .filter(is_new)
             .map(|(_, record)| record)
             .collect()
+    }
+
+    /// A record that is always in its further part.
+    pub fn further_record(&self, key: &str) -> Option<&[u8]> {
+        further_record(&self.state, key)
     }
 
     /// Whether the further part for the service with this ID has arrived.

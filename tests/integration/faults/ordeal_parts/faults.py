@@ -71,6 +71,7 @@ class Faults:
             self.cluster.power_off([machine])
             shutil.rmtree(f"{machine.name}/data")
             machine.is_drained = machine.has_job = False
+            machine.was_wiped = True
             self.ledger.lose_disks([machine])
             self.cluster.start([machine])
 

@@ -61,6 +61,10 @@ def compare_status(cluster: Cluster, machine: Machine) -> list[str]:
     # An agent remembers the instances of a lost machine only until its own restart.
     if lost and not jobs:
         seen.discard(("service-unavailable", "job"))
+    # A wipe can take the last job. Only the agents that knew of that job miss it.
+    if not jobs:
+        gone_jobs = {it["node"] for it in report["problem_list"] if it["code"] == "service-gone" and it["service"] == "job"}
+        true |= {("service-gone", it.name) for it in machines if it.was_wiped and it.name in gone_jobs}
     # If lost machines were half of the cluster at a power failure, the others rightly say that their values may be stale.
     for problem in report["problem_list"]:
         if problem["code"] == "values-unconfirmed" and any(name in problem["problem"] for name in lost):

@@ -104,7 +104,10 @@ impl Shared {
         for event in local.take_events() {
             match event {
                 Event::Checks { service, checks } => {
-                    if service.is_none() {
+                    if let Some(id) = &service {
+                        let registered = local.services().registered(id).ok();
+                        self.history.set_registered(id, registered.map(|it| it.service.name.as_str()));
+                    } else {
                         self.history.retain_check_errors(|name| checks.iter().any(|(kept, _)| kept == name));
                     }
                     self.telemetry.count(|agent| {
@@ -116,6 +119,7 @@ impl Shared {
                     agent.check(check.service.as_deref(), check.name).record(has_failed, is_failing);
                 }),
                 Event::Output { check, error } => self.history.set_check_error(&check, &error),
+                Event::Expired(id) => self.history.set_expired(&id),
             }
         }
     }

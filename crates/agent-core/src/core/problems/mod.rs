@@ -75,7 +75,18 @@ impl Core {
                     .push(self.problem_of(&member, &Fault::ServiceGone { service, name: argument(&member) }));
             }
         }
+        for (service, member) in self.history.lost_services() {
+            if named.insert(service.clone()) {
+                let word = shell_word(&service, "NAME").to_owned();
+                problems.push(self.problem_of(&member, &Fault::ServiceLost { service, word }));
+            }
+        }
         problems
+    }
+
+    /// Ends the problems about a service that is gone.
+    pub(crate) fn forget_service(&self, name: &str) {
+        self.history.record_retirement(name);
     }
 
     fn member_problems(&self, catalog: &Catalog) -> Vec<Problem> {

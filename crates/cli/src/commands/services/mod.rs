@@ -6,8 +6,8 @@ mod subcommands;
 mod watch;
 mod weight;
 
-use serfdom_client::remote::CallError;
-use serfdom_client::remote::services::{self, Selection};
+use serfdom_client::remote::services::{self, ForgetService, Selection};
+use serfdom_client::remote::{CallError, send};
 
 use self::subcommands::SUBCOMMANDS;
 use super::*;
@@ -64,13 +64,14 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let words: Vec<_> = words.iter().map(String::as_str).collect();
 
     let (action, arguments) = match words[..] {
-        // Version 0.1.0 lists a service with this name.
+        // Earlier releases list the services with these names.
         ["weight"] if flags.given("node").is_none() => {
             COMMAND.check_flags("list", flags)?;
             return list::run(&selection(&words, flags)?, flags, out)
                 .await
                 .inspect_err(|_| note(weight::FORMS));
         }
+        ["forget"] => ("list", &words[..]),
         [action, ref arguments @ ..] if COMMAND.subcommand(action).is_some() => (action, arguments),
         [unknown, _, ..] => return Err(unknown_action(unknown)),
         _ => ("list", &words[..]),
@@ -82,6 +83,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         "watch" => watch::run(&selection(arguments, flags)?, flags, out).await,
         "register" => register::run(arguments, flags, out).await,
         "weight" => weight::run(arguments, flags, out).await,
+        "forget" => forget(arguments, flags, out).await,
         _ => change(action, arguments, flags, out).await,
     }
 }
@@ -90,6 +92,19 @@ fn unknown_action(word: &str) -> Failure {
     let meant = nearest(word, SUBCOMMANDS.iter().map(|subcommand| subcommand.name));
     let hint = meant.map(|meant| format!(" Did you mean '{meant}'?")).unwrap_or_default();
     Failure::Usage(format!("There is no subcommand '{}'.{hint}", escape_control(word)))
+}
+
+async fn forget(arguments: &[&str], flags: &Flags, out: &mut Output) -> Result {
+    let name = match arguments {
+        [name] if !name.is_empty() => name,
+        _ => return Err(Failure::Usage("Write `serf services forget NAME`.".into())),
+    };
+    let agent = connect(flags).await?;
+
+    request("Error forgetting the service", send::<ForgetService>(&agent, &(*name).to_owned())).await?;
+    let text = out.with_name("The service '", name, "' is no longer missed");
+    out.record(text, &json!({"name": name}));
+    Ok(())
 }
 
 /// Runs `deregister`, `pass` or `fail`.

@@ -74,6 +74,18 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         ..Subcommand::PLAIN
     },
     Subcommand {
+        name: "forget",
+        synopsis: "Stop reporting a service that is gone for good",
+        forms: &["NAME"],
+        about: "Clear the problem service-gone on all members, and service-not-restored on this one. Use \
+            it when a service has vanished without being deregistered, and you don't want it back. It \
+            doesn't affect any running instance.",
+        output: "In JSON, the result contains the service's `name`.",
+        failure: "The agent could not be reached or rejected the request.",
+        examples: &[("serf services forget jobs", "Accept that the last instance of jobs has gone.")],
+        ..Subcommand::PLAIN
+    },
+    Subcommand {
         name: "pass",
         synopsis: "Report that a service with a TTL check is healthy",
         forms: &["ID"],

@@ -10,6 +10,7 @@ use crate::{Client, operations};
 operations! {
     pub Register(ServiceSettings) -> Applied = SERVICES_REGISTER;
     pub Deregister(String) -> Applied = SERVICES_DEREGISTER;
+    pub ForgetService(String) -> () = SERVICES_FORGET;
     pub ReportService(Report) -> () = SERVICES_REPORT;
     pub DrainService(Drain) -> Applied = SERVICES_DRAIN;
 }

@@ -18,7 +18,7 @@ pub use self::check_settings::CheckSettings;
 pub use self::document::{ChangeDocument, CheckDocument, GroupDocument, InstanceDocument, ServiceDocument};
 pub use self::local::{Applied, deregister, register, report, set_drained};
 #[doc(hidden)]
-pub use self::local::{Deregister, DrainService, Register, ReportService};
+pub use self::local::{Deregister, DrainService, ForgetService, Register, ReportService};
 pub use self::settings::{ServiceSettings, WEIGHT_DEFAULT};
 #[doc(hidden)]
 pub use self::watch::AwaitInstances;

@@ -55,8 +55,8 @@ pub fn add(queues: &mut Queues, mut entry: Entry, time: u64) -> Added {
     if let Some(action) = &mut entry.action {
         (action.first, action.last) = (time, time);
     }
-    // Each of these matters to an audit.
-    if entry.topic == Topic::Security {
+    // Each of these matters to an audit, or has an effect on the peers.
+    if matches!(entry.topic, Topic::Security | Topic::Prune) {
         return Added::New(Box::new(entry));
     }
     classify(queues, &mut entry);

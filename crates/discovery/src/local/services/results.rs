@@ -87,6 +87,9 @@ impl Services {
         if let Some(RunningCheck { check, .. }) = checks.iter().find(|running| running.removes_service(now)) {
             let (name, time) = (&check.name, go_duration(check.remove_after.unwrap_or_default()));
             log::warn!(target: "agent", "removed service '{id}': its check '{name}' has failed for {time}");
+            if self.entries.get(id).is_some_and(|entry| !entry.counts_as_drained()) {
+                self.events.push(Event::Expired(id.to_owned()));
+            }
             self.remove(id);
             return;
         }

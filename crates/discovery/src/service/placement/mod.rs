@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::state::{MEMBER_STATE_BYTES_MAX, MemberState};
 use serfdom_proto::trees::CollectTree;
 
-use super::announcement::{CHECKS_KEY, PROBLEMS_KEY, Records, is_record, part_of, without_texts};
+use super::announcement::{
+    CHECKS_KEY, PROBLEMS_KEY, REGISTRY_KEY, Records, is_record, part_of, without_texts,
+};
 
 /// The number of a part, a key, and its new value.
 pub type PartChange = (u8, String, Option<Vec<u8>>);
@@ -167,6 +169,7 @@ impl<'a> Draft<'a> {
     /// Admission has reserved room for what remains.
     fn remove_texts(&mut self) {
         self.set(PROBLEMS_KEY, None);
+        self.set(REGISTRY_KEY, None);
 
         let records = self.records.iter().filter(|(key, _)| is_record(key));
         let shortened: Vec<_> = records.map(|(key, record)| (*key, without_texts(key, record))).collect();
