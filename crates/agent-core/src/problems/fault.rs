@@ -5,7 +5,11 @@ use std::time::Duration;
 
 use serfdom_client::message::Finding;
 use serfdom_client::remote::problems::{Problem, Severity};
-use serfdom_support::text::lossy;
+use serfdom_discovery::definition::owner_name;
+use serfdom_discovery::history::entry::shortened_reason;
+use serfdom_discovery::local::actions::Omission;
+use serfdom_discovery::service::shell_word;
+use serfdom_support::text::{lossy, printable};
 
 const SAME_KEY: &str = "Set the same 'encrypt_key' on both nodes, or compare `serf keys -list`.";
 const SAME_LABEL: &str = "Set the same 'gossip.label' on both nodes.";
@@ -38,6 +42,19 @@ macro_rules! faults {
 }
 
 impl Fault {
+    pub(crate) fn of_omission(omission: &Omission, error: &str) -> Self {
+        let text = |text: &str| printable(&shortened_reason(text));
+        let error = text(error);
+        match omission {
+            Omission::Service(id) => {
+                Self::ServiceNotRestored { id: text(id), word: shell_word(id, "ID").to_owned(), error }
+            }
+            Omission::Checks(id) => Self::ChecksNotRestored { owner: text(&owner_name(id)), error },
+            Omission::Tags => Self::TagsNotRestored { error },
+            Omission::Drain => Self::DrainNotRestored { error },
+        }
+    }
+
     /// Describes the fault in a sentence about `node`, whose name may be empty.
     pub(crate) fn problem(&self, node: &[u8], address: impl ToString) -> Problem {
         let mut problem = self.texts();
@@ -67,6 +84,9 @@ impl Fault {
             | Self::Setup { .. }
             | Self::TemplateMistake { .. }
             | Self::HandlerFailing { .. }
+            | Self::HandlerSkipped { .. }
+            | Self::ChecksNotRestored { .. }
+            | Self::TagsNotRestored { .. }
             | Self::HandlerSlow
             | Self::HandlerStuck { .. }
             | Self::MetricsUnsent { .. }
@@ -87,6 +107,8 @@ impl Fault {
         | Self::Setup { error }
         | Self::RefusedMessage { text: error, .. }
         | Self::RefusedForTime { text: error, .. }
+        | Self::ServiceNotRestored { error, .. }
+        | Self::ChecksNotRestored { error, .. }
         | Self::Containers { error, .. }
         | Self::ContainerLabels { error, .. } = &mut self
         {
@@ -275,6 +297,15 @@ faults! {
     ServiceLost { service: String, word: String }: "service-gone",
         "It had the last instance of '{service}', which vanished without being deregistered.",
         "Register it again. If you have retired the service, run `serf services forget {word}`.";
+    ServiceNotRestored { id: String, word: String, error: String }: "service-not-restored",
+        "It has started without its registered service '{id}': {error}.",
+        "Fix that and register the service again, or run `serf services forget {word}` on that machine.";
+    ChecksNotRestored { owner: String, error: String }: "checks-not-restored",
+        "It has started without the registered checks of {owner}: {error}.", "Fix that, and register them again.";
+    TagsNotRestored { error: String }: "tags-not-restored", "It has restarted without the tags that clients had set: {error}.",
+        "Shorten its tags, and set them again with `serf tags` on that machine.";
+    DrainNotRestored { error: String }: "drain-not-restored", "It was drained, but has restarted without its drain: {error}.",
+        "Shorten its tags and drain it again, or run `serf drain off` on that machine.";
     InvalidTag { text: String }: "invalid-tag", "Its {text}.", "Change the tag in its configuration, or with `serf tags` there.";
     JoinFailing { error: String }: "join-failing", "It is alone, and cannot join its cluster: {error}.",
         "Run `serf doctor`, which probes the join addresses, or `serf doctor ADDRESS`.";
@@ -307,6 +338,9 @@ faults! {
         "Check that the commands in it exist and are executable. {UNTIL_NEXT_RUN}";
     HandlerFailing { program: String, error: String }: "handler-failing", "Its event handler {program} failed the last time: {error}.",
         "`serf monitor -log-level=debug` on that machine shows the output of each run. {UNTIL_NEXT_RUN}";
+    HandlerSkipped { program: String, reason: String }: "handler-skipped",
+        "Its event handler {program} is skipped, because it needs a majority: {reason}.",
+        "Start the missing members, or remove them with `serf force-leave`. Skipped runs are not repeated.";
     HandlerStuck { program: String }: "handler-slow", "Its event handler {program} has been running for over a minute.",
         "Later events for it have to wait, so stop it if it hangs, and set 'event_handler_timeout'.";
     HandlerSlow: "handler-slow", "Its event handlers are too slow, so it has dropped events.",

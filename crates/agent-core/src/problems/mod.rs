@@ -7,6 +7,7 @@ mod fault;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use serfdom_discovery::local::actions::Omission;
 use tokio::sync::Notify;
 
 pub use self::fault::Fault;
@@ -30,7 +31,10 @@ pub enum Source {
     Collector(String),
     /// The event handler with this script.
     Handler(Arc<str>),
+    /// The event handler with this script, and the minimum size of its majority.
+    Majority(Arc<str>, usize),
     HandlerQueue,
+    Omitted(Omission),
     Containers {
         token: Option<String>,
         engine: String,
@@ -78,7 +82,7 @@ impl Reports {
         self.0.review.notify_one();
     }
 
-    pub(crate) fn count_sources(&self, is_counted: impl Fn(&Source) -> bool) -> usize {
+    pub fn count_sources(&self, is_counted: impl Fn(&Source) -> bool) -> usize {
         self.current().reports.iter().filter(|report| is_counted(&report.source)).count()
     }
 

@@ -224,3 +224,17 @@ fn names_that_exceed_one_query_are_sent_in_several() {
     assert!(is_ok && text.ends_with("Total Acks: 3\nTotal Responses: 3\n"), "{text}");
     assert_eq!(agents.each_ref().map(|agent| agent.read("ran")), ["1\n"; 3]);
 }
+
+#[test]
+fn skipped_handler_is_a_problem_until_its_majority_is_back() {
+    let handler = json!({"on": "user:promote", "run": "true", "majority": 2});
+    let a = InProcess::start("a", json!({"event_handlers": [handler]}));
+    let is_listed = || run(&a, "status", "-format=json").1.contains("handler-skipped");
+
+    assert!(a.cli("event", &["-coalesce=false", "promote"]).status.success());
+    until("the problem", || is_listed().then_some(()));
+
+    let b = InProcess::start("b", json!({}));
+    b.join(&a);
+    until("the end of the problem", || (!is_listed()).then_some(()));
+}

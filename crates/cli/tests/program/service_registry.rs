@@ -205,6 +205,14 @@ fn services_without_room_fail_a_registration_and_a_reload_but_no_start() {
     restart(&mut agent);
     agent.wait_log("the registered service 'web' is not restored");
     assert_eq!(instance(&agent, "db")["available"], true);
+
+    assert!(has_problem(&agent, "service-not-restored"));
+    succeed(&agent, "services", &["register", "-name=web", "-port=80"]);
+    assert!(!has_problem(&agent, "service-not-restored"));
+}
+
+fn has_problem(agent: &Agent, code: &str) -> bool {
+    text(&agent.cli("status", &["-format=json"])).contains(code)
 }
 
 #[test]
@@ -231,6 +239,10 @@ fn stored_command_is_never_run() {
 
     agent.wait_log("the registered service 'web' is not restored");
     assert!(!agent.path("ran").exists() && instance(&agent, "web").is_null());
+
+    assert!(has_problem(&agent, "service-not-restored"));
+    succeed(&agent, "services", &["forget", "web"]);
+    assert!(!has_problem(&agent, "service-not-restored"));
 }
 
 #[test]

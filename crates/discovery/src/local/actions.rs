@@ -32,6 +32,19 @@ pub enum Event {
     Output { check: String, error: String },
     /// `remove_after` is about to remove the service with this ID, which nobody has drained.
     Expired(String),
+    /// The start has left something out, for this reason. `None` when it has been set again.
+    Omitted(Omission, Option<String>),
+}
+
+/// What the last run had, and a start could not restore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Omission {
+    /// The registered service with this ID.
+    Service(String),
+    /// The checks that clients have added to the configured service with this ID, or to the node.
+    Checks(String),
+    Tags,
+    Drain,
 }
 
 /// Identifies a check on this node.

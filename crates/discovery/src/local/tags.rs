@@ -2,6 +2,7 @@
 
 use serfdom_proto::serf::Tags;
 
+use super::actions::{Event, Omission};
 use super::error::TagsError;
 use super::handover::HandedTags;
 use crate::definition::admission::allow_services;
@@ -163,23 +164,27 @@ impl LocalTags {
     }
 
     /// Adds the changes that clients have made before a restart. If they have no room, only the drain stays.
-    pub(super) fn take_over(&mut self, handed: &HandedTags, has_services: bool) {
+    /// Returns what it has dropped.
+    pub(super) fn take_over(&mut self, handed: &HandedTags, has_services: bool) -> Vec<Event> {
         let tags = after_restart(handed, self.configured.as_ref().unwrap_or(&self.tags));
         let error = match check_size(&self.completed(&tags), &self.checks) {
             Ok(()) if has_services && !self.allows_services_with(&tags) => TagsError::NoRoomForServices,
             Ok(()) => {
                 self.tags = tags;
-                return;
+                return Vec::new();
             }
             Err(error) => error,
         };
 
         log::warn!(target: "agent", "dropped the tags that clients have set: {error}");
+        let mut dropped = vec![Event::Omitted(Omission::Tags, Some(error.to_string()))];
         if has_drain(&tags)
             && let Err(error) = self.restore_drain()
         {
             log::warn!(target: "agent", "dropped the drain of the node: {error}");
+            dropped.push(Event::Omitted(Omission::Drain, Some(error.to_string())));
         }
+        dropped
     }
 }
 
@@ -282,9 +287,19 @@ mod tests {
         let current = tags(&[("set", &long), ("drained", "true")]);
 
         let mut new = LocalTags::from_configuration(tags(&[("added", &long)]), String::new());
-        new.take_over(&HandedTags { current, configured: Tags::new() }, false);
+        let dropped = new.take_over(&HandedTags { current, configured: Tags::new() }, false);
 
         assert_eq!(new.announced(), tags(&[("added", &long), ("drained", "true")]));
+        assert!(matches!(dropped[..], [Event::Omitted(Omission::Tags, Some(_))]), "{dropped:?}");
+    }
+
+    #[test]
+    fn restart_without_room_for_the_drain_reports_it() {
+        let mut new = LocalTags::from_configuration(tags(&[("added", &"x".repeat(495))]), String::new());
+        let handed = HandedTags { current: tags(&[("drained", "true")]), configured: Tags::new() };
+
+        let dropped = new.take_over(&handed, false);
+        assert!(matches!(dropped[..], [_, Event::Omitted(Omission::Drain, Some(_))]), "{dropped:?}");
     }
 
     #[test]

@@ -12,6 +12,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time;
 
 use crate::history::History;
+use crate::problems::{Fault, Source};
 use crate::telemetry::Telemetry;
 
 pub(super) struct Shared {
@@ -120,6 +121,10 @@ impl Shared {
                 }),
                 Event::Output { check, error } => self.history.set_check_error(&check, &error),
                 Event::Expired(id) => self.history.set_expired(&id),
+                Event::Omitted(omission, error) => {
+                    let fault = error.map(|error| Fault::of_omission(&omission, &error));
+                    self.telemetry.reports().set(Source::Omitted(omission), fault);
+                }
             }
         }
     }

@@ -10,6 +10,7 @@ use serfdom::proto::trees::CollectTree;
 use serfdom::{Name, Status};
 use serfdom_client::remote::problems::Problem;
 use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::local::actions::Omission;
 use serfdom_discovery::service::shell_word;
 use serfdom_support::confirmation::unlisted_absent;
 use tokio::sync::Mutex;
@@ -21,7 +22,7 @@ use super::trust::admitted;
 use crate::doctor::known;
 use crate::history::CheckErrors;
 use crate::model::document::service_documents;
-use crate::problems::Fault;
+use crate::problems::{Fault, Source};
 
 impl Core {
     /// The current problems, errors first. It sends nothing and doesn't wait for the cluster.
@@ -87,6 +88,7 @@ impl Core {
     /// Ends the problems about a service that is gone.
     pub(crate) fn forget_service(&self, name: &str) {
         self.history.record_retirement(name);
+        self.reports().set(Source::Omitted(Omission::Service(name.to_owned())), None);
     }
 
     fn member_problems(&self, catalog: &Catalog) -> Vec<Problem> {

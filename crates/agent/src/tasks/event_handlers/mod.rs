@@ -49,11 +49,32 @@ const DROP_LIFETIME: Duration = Duration::from_secs(60);
 /// A run that takes longer counts as a problem until it ends.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 
-/// A reload gives each handler a fresh start, unless its program is still missing.
+/// How often the agent looks whether the majority for a skipped handler is back.
+const MAJORITY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A reload gives each handler a fresh start, unless its program or its majority is still missing.
 pub(crate) fn clear_faults(reports: &Reports, handlers: &EventHandlers) {
     let is_broken =
         |script: &str| handlers.list.iter().any(|it| *it.script == *script) && process::lacks_program(script);
-    reports.clear(|source| matches!(source, Source::Handler(script) if !is_broken(script)));
+    let is_kept = |script: &str, min| {
+        handlers.list.iter().any(|it| *it.script == *script && it.conditions.majority() == Some(min))
+    };
+    reports.clear(|source| match source {
+        Source::Handler(script) => !is_broken(script),
+        Source::Majority(script, min) => !is_kept(script, *min),
+        _ => false,
+    });
+}
+
+/// Withdraws the report of a skipped handler when the majority is back, because its next event may never come.
+async fn await_majority(serf: Serf, catalog: Arc<LiveCatalog>, reports: Reports, source: Source, min: usize) {
+    while timeout(MAJORITY_INTERVAL, serf.closed()).await.is_err()
+        && reports.count_sources(|other| *other == source) > 0
+    {
+        if confirm_majority(serf.clone(), catalog.listed(), min).await.is_ok() {
+            return reports.set(source, None);
+        }
+    }
 }
 
 /// The event handlers of an agent.
@@ -343,12 +364,22 @@ impl Runner {
         let serf = self.serf.clone();
         let telemetry = self.telemetry.clone();
         let majority = job.majority.map(|min| confirm_majority(serf.clone(), self.catalog.listed(), min));
+        let catalog = self.catalog.clone();
         let input_guard = self.active.clone();
         let run_guard = self.runs.subscribe();
 
         async move {
             let _run_guard = run_guard;
-            if let Some(Err(reason)) = OptionFuture::from(majority).await {
+            if let Some((Err(reason), min)) = OptionFuture::from(majority).await.zip(job.majority) {
+                let (reports, source) = (telemetry.reports(), Source::Majority(run.script.clone(), min));
+                if reports.count_sources(|other| *other == source) == 0 {
+                    tokio::spawn(await_majority(serf, catalog, reports.clone(), source.clone(), min));
+                }
+                reports.set(
+                    source,
+                    Some(Fault::HandlerSkipped { program: run.program(), reason: reason.to_string() }),
+                );
+
                 telemetry.count(|agent| agent.handler_runs_without_majority += 1);
                 log::warn!(target: "agent", "skipped script '{}', which needs a majority: {reason}", run.script);
                 if let Some(result) = job.result {

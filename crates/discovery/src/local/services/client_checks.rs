@@ -12,6 +12,7 @@ use super::Services;
 use crate::check::service::Origin;
 use crate::definition::admission::AdmissionError;
 use crate::definition::{AddedCheck, Definition, Json, NODE_ID, Source, owner_name};
+use crate::local::actions::{Event, Omission};
 use crate::local::error::{InvalidChange, NoRoomAfterReload, RegistryError};
 use crate::service::CheckResult;
 
@@ -156,7 +157,7 @@ impl Services {
 
     /// The configured service with this ID, or the node, with the added checks of the last agent. A problem is logged.
     pub(super) fn with_earlier_checks(
-        &self,
+        &mut self,
         id: &str,
         added: &[Json],
         node: &Result<(), AdmissionError>,
@@ -187,6 +188,10 @@ impl Services {
         restore().unwrap_or_else(|problem| {
             let owner = printable(&owner_name(id));
             log::warn!(target: "agent", "the registered checks of {owner} are not restored: {problem}");
+            // The checks of a service that has left the configuration are not missed.
+            if id == NODE_ID || self.entries.get(id).is_some() {
+                self.events.push(Event::Omitted(Omission::Checks(id.to_owned()), Some(problem.to_string())));
+            }
             None
         })
     }

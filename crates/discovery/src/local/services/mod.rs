@@ -26,7 +26,7 @@ use self::check_table::CheckTable;
 use self::entry::{Detached, LocalService};
 use self::running_check::{RunningCheck, any_fails};
 use self::table::Table;
-use super::actions::{Change, Effects, Event};
+use super::actions::{Change, Effects, Event, Omission};
 use super::error::RegistryError;
 use super::stored::{Stored, StoredService};
 use crate::check::Outcome;
@@ -264,10 +264,10 @@ impl Services {
                     log_replacement(id);
                     self.effects.save_service(id);
                 }
-                (Some(_), Err(problem)) => log_omission(id, problem),
+                (Some(_), Err(problem)) => self.omit(id, problem),
                 (Some(source), Ok(())) => {
                     if let Err(problem) = self.restore_registration(source, now) {
-                        log_omission(id, problem);
+                        self.omit(id, problem);
                     }
                 }
             }
@@ -294,6 +294,11 @@ impl Services {
 
         let outdated = stored.services.iter().filter(|(id, service)| self.stored(id) != **service);
         outdated.map(|(id, _)| id.clone()).collect()
+    }
+
+    fn omit(&mut self, id: &str, problem: impl Display) {
+        log::warn!(target: "agent", "the registered service '{}' is not restored: {problem}", logged_name(id.as_bytes()));
+        self.events.push(Event::Omitted(Omission::Service(id.to_owned()), Some(problem.to_string())));
     }
 
     fn restore_registration(&mut self, source: &Source, now: Instant) -> Result<(), RegistryError> {
@@ -398,6 +403,10 @@ impl Services {
     /// Adds a service whose ID is free. It takes over what still applies of `previous`.
     fn insert_after(&mut self, definition: Definition, previous: Option<Detached>, now: Instant) {
         let id = definition.id().to_owned();
+        self.events.push(Event::Omitted(Omission::Service(id.clone()), None));
+        if !definition.added.is_empty() {
+            self.events.push(Event::Omitted(Omission::Checks(id.clone()), None));
+        }
 
         if let Some(previous) = &previous
             && let Some(weight) = previous.entry.weight
@@ -454,8 +463,4 @@ fn log_kept_weight(id: &str, weight: u16) {
 
 fn log_replacement(id: &str) {
     log::warn!(target: "agent", "the configuration replaces the registered service '{id}', which has the same ID");
-}
-
-fn log_omission(id: &str, problem: impl Display) {
-    log::warn!(target: "agent", "the registered service '{}' is not restored: {problem}", logged_name(id.as_bytes()));
 }

@@ -7,7 +7,7 @@ use serfdom_proto::swim::Instant;
 use serfdom_proto::trees::CollectTree;
 
 use super::entry::Detached;
-use super::{Services, log_omission, log_replacement};
+use super::{Services, log_replacement};
 use crate::definition::admission::AdmissionError;
 use crate::definition::{Definition, owner_name};
 use crate::local::actions::CheckKey;
@@ -114,7 +114,7 @@ impl Services {
                 Err(problem) => Err(problem.clone().into()),
             };
             if let Err(problem) = result {
-                log_omission(id, problem);
+                self.omit(id, problem);
                 omitted.insert(id.clone());
             }
         }

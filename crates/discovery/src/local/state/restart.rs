@@ -83,7 +83,7 @@ impl Local {
         let has_services = !config.services.is_empty()
             || services.contains_key(NODE_ID)
             || services.values().any(|service| service.is_registered);
-        self.tags.take_over(&tags, has_services);
+        self.services.events.extend(self.tags.take_over(&tags, has_services));
         if *self.tags.saved() != first_tags {
             self.schedule.request(Target::TagsFile, now);
         }

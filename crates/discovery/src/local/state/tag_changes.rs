@@ -8,7 +8,7 @@ use super::queue::rejected;
 use super::{Local, Phase};
 use crate::check::service::public_reason;
 use crate::health::{DRAINED, DRAINED_TAG};
-use crate::local::actions::{Target, Write, WriteError};
+use crate::local::actions::{Event, Omission, Target, Write, WriteError};
 use crate::local::error::TagsError;
 use crate::local::replies::{Client, Reply, TagsResult, Volatile};
 
@@ -112,6 +112,7 @@ impl Local {
     ) {
         let is_drained = tags.get(DRAINED_TAG).is_some_and(|value| value == DRAINED);
         self.tags.commit(tags);
+        self.services.events.push(Event::Omitted(Omission::Tags, None));
         self.schedule.request(Target::Tags, now);
 
         let sets_drain = change.set.contains_key(DRAINED_TAG);
@@ -119,6 +120,7 @@ impl Local {
             return self.reply_after(Reply::to(Client::Tags(client)), &[Target::Tags], now);
         }
         self.store_drain(is_drained, now);
+        self.services.events.push(Event::Omitted(Omission::Drain, None));
 
         let mut targets = vec![Target::DrainFile, Target::Tags];
         let reason = if sets_drain { change.drain_reason.as_deref() } else { Some("") };

@@ -7,9 +7,11 @@ use super::{Bench, error, reply, restored};
 use crate::check::Outcome;
 use crate::definition::{Json, NODE_ID};
 use crate::local::actions::Target::ServicesFile;
+use crate::local::actions::{Event, Omission};
 use crate::local::replies::ServiceResult;
 use crate::local::services::Report;
-use crate::local::state::OUTPUT_DELAY;
+use crate::local::state::{OUTPUT_DELAY, Restored};
+use crate::local::tags::LocalTags;
 use crate::service::CheckStatus::{self, Failing, Passing, Warning};
 use crate::testing::formats::{SECOND, consul_registration};
 
@@ -81,6 +83,29 @@ fn added_checks_keep_their_reports_across_a_reload_and_both_restarts() {
     next.reload(&json!({}));
     next.reload(&with_db(2));
     assert_eq!(next.statuses(), "/disk=passing");
+}
+
+#[test]
+fn checks_without_room_at_a_start_are_reported_until_they_are_added_again() {
+    let mut old = Bench::start(&with_db(1), restored(&[ServicesFile]));
+    old.add_check(NODE_ID, ttl("disk"));
+    old.add_check("db", ttl("lag"));
+    let omissions = |bench: &mut Bench| {
+        let of_checks = |event| match event {
+            Event::Omitted(Omission::Checks(owner), error) => Some((owner, error.is_some())),
+            _ => None,
+        };
+        Vec::from_iter(bench.local.take_events().filter_map(of_checks))
+    };
+
+    let tags = LocalTags::from_configuration([("k".into(), "x".repeat(505))].into(), String::new());
+    let mut new =
+        Bench::start(&json!({}), Restored { tags, stored: old.stored, ..restored(&[ServicesFile]) });
+    assert_eq!(omissions(&mut new), [(NODE_ID.to_owned(), true)]);
+
+    new.reload(&json!({}));
+    new.add_check(NODE_ID, ttl("disk"));
+    assert_eq!(omissions(&mut new), [(NODE_ID.to_owned(), false)]);
 }
 
 #[test]
