@@ -4,6 +4,7 @@ use serfdom_agent::command_line::nearest;
 use serfdom_client::Text;
 
 use crate::command::Command;
+use crate::commands::query;
 use crate::flags::{Flag, Flags, Kind, flag_name};
 use crate::output::escape_control;
 use crate::suggestion::{Suggestion, shell_word};
@@ -47,8 +48,8 @@ const NUMERIC_TARGETS: [(&str, &str); 3] = [("kv", "to"), ("reload", "pid"), ("s
 
 const DEPLOY_FLAGS: [&str; 4] = ["at-a-time", "results", "service", "where"];
 
-/// The flags of a query that people also expect to hold an event back.
-const QUERY_ONLY: [&str; 3] = ["node", "where", "at-a-time"];
+/// The flags that keep a query from reaching all members at once. People expect them of an event too.
+const SELECTORS: [&str; 5] = ["node", "where", "tag", "service", "at-a-time"];
 
 /// Returns the notes about flags that are dropped as in HashiCorp's Serf, or the reason to refuse the line.
 pub(crate) fn check(command: &Command, words: &[Text], flags: &Flags) -> Result<Vec<String>, String> {
@@ -60,10 +61,6 @@ pub(crate) fn check(command: &Command, words: &[Text], flags: &Flags) -> Result<
     notes.extend(command.flags().filter_map(|flag| comma_note(flag, flags)));
     if let Some(word) = flags.flag_after_arguments().filter(|_| command.connects) {
         notes.push(format!("{word} follows an argument, so it is not parsed as a flag; put flags first."));
-    } else if command.flag("payload-file").is_some() {
-        let mut names = flags.split_arguments().0.iter().filter_map(flag_name);
-        let selector = names.find(|name| ["name", "service", "tag"].contains(&name.as_str()));
-        notes.extend(selector.map(|name| format!("-{name} is sent as the payload, and selects no members.")));
     }
     Ok(notes)
 }
@@ -127,38 +124,79 @@ fn check_dashes(flags: &Flags) -> Result<(), String> {
 fn check_arguments(command: &Command, words: &[Text], flags: &Flags) -> Result<(), String> {
     let (arguments, _) = flags.split_arguments();
     let has_payload = command.flag("payload-file").is_some();
-    let is_query_only = |name: &str| command.name == "event" && QUERY_ONLY.contains(&name);
-    let is_misplaced = |name: &String| match flags.has(name) {
-        true => is_deploy(command, flags) || !is_lenient(command, name),
-        false => is_query_only(name) || (has_payload && is_misspelt(command, name)),
-    };
-    let Some(name) = arguments.iter().filter_map(flag_name).find(is_misplaced) else { return Ok(()) };
+    let is_misplaced =
+        |name: &String| flags.has(name) && (is_deploy(command, flags) || !is_lenient(command, name));
 
-    let remedy = match command.parse_in_any_order(words) {
-        Ok(meant) => format!("Put the flags first:\n    {}", Suggestion::of(command, &meant)),
-        Err(_) if is_query_only(&name) => {
-            "An event reaches every member. To select some, use `serf query`.".into()
-        }
-        Err(error) => Vec::from_iter(error.message.lines().map(escape_control)).join("\n"),
+    let mut message = if let Some(name) = arguments.iter().filter_map(flag_name).find(is_misplaced) {
+        let remedy = match command.parse_in_any_order(words) {
+            Ok(meant) => format!("Put the flags first:\n    {}", Suggestion::of(command, &meant)),
+            Err(error) => Vec::from_iter(error.message.lines().map(escape_control)).join("\n"),
+        };
+        format!(
+            "Error: -{name} follows an argument, so it would not count as a flag. Nothing was changed.\n{remedy}"
+        )
+    } else if let Some(slip) =
+        arguments.iter().find_map(|word| Slip::of(command, word)).filter(|_| has_payload)
+    {
+        slip.message(command, words)
+    } else {
+        return Ok(());
     };
-    let mut message = format!(
-        "Error: -{} follows an argument, so it would not count as a flag. Nothing was changed.\n{remedy}",
-        escape_control(&name)
-    );
+
     if has_payload && arguments.len() == 2 {
         message += "\nIf it really is the payload, put -- in front of it.";
     }
     Err(message)
 }
 
-/// Whether a payload is a slip such as `-at-a-tme` or `-nodes`. Short names say too little: `-mode` is no `-node`.
-fn is_misspelt(command: &Command, name: &str) -> bool {
-    let strict = || command.flags().map(|flag| flag.name).filter(|own| !is_lenient(command, own));
-    let is_swapped = name.len() == 4
-        && "node".chars().all(|letter| name.contains(letter))
-        && nearest(name, ["node"]).is_some();
-    (command.name == "query" && (name == "nodes" || is_swapped))
-        || nearest(name, strict().filter(|own| own.contains('-'))).is_some()
+/// An argument of an event or a query that resembles a flag which would hold it back.
+struct Slip<'a> {
+    word: &'a Text,
+    meant: &'static str,
+    /// With its `=`. It is empty if the word has none.
+    value: String,
+}
+
+impl<'a> Slip<'a> {
+    fn of(command: &Command, word: &'a Text) -> Option<Self> {
+        let text = word.to_string();
+        let (name, value) = text.split_at(text.find('=').unwrap_or(text.len()));
+
+        let meant = if let Some(name) = name.strip_prefix("--").or_else(|| name.strip_prefix('-')) {
+            // A slip keeps the first letter: `-mode` is no `-node`.
+            let strict = command.flags().map(|flag| flag.name).filter(|own| !is_lenient(command, own));
+            let similar =
+                strict.chain(SELECTORS).filter(|own| own.get(..1).is_some_and(|it| name.starts_with(it)));
+            if name == "name" { "node" } else { nearest(name, similar)? }
+        } else {
+            // `tag=v2` and `service=web` are common payloads.
+            let is_meant =
+                |own: &&str| *own == name && !matches!(name, "tag" | "service") && !value.is_empty();
+            SELECTORS.into_iter().find(is_meant).filter(|own| command.flag(own).is_some())?
+        };
+        Some(Self { word, meant, value: value.to_owned() })
+    }
+
+    fn message(&self, command: &Command, words: &[Text]) -> String {
+        let Self { word, meant, value } = self;
+        let (advice, owner) = match command.flag(meant) {
+            Some(_) => (format!("Did you mean -{meant}?"), command),
+            None => (
+                "An event reaches every member. To select some, use `serf query`.".to_owned(),
+                &query::COMMAND,
+            ),
+        };
+
+        let correct =
+            |other: &Text| if other == *word { format!("-{meant}{value}").into() } else { other.clone() };
+        let corrected = owner.parse_in_any_order(&Vec::from_iter(words.iter().map(correct)));
+        let line =
+            corrected.map(|flags| format!("\n    {}", Suggestion::of(owner, &flags))).unwrap_or_default();
+        format!(
+            "Error: {} looks like a flag, but would be sent as it is. Nothing was changed.\n{advice}{line}",
+            shell_word(word)
+        )
+    }
 }
 
 fn check_repeats(command: &Command, flags: &Flags) -> Result<Vec<String>, String> {

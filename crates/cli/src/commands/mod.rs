@@ -28,7 +28,7 @@ mod members;
 mod monitor;
 mod once;
 mod preview;
-mod query;
+pub(crate) mod query;
 mod reachability;
 mod reload;
 mod render;
