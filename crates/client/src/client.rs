@@ -27,8 +27,7 @@ const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Number of records buffered for a subscriber. If the buffer is full, new records are dropped and counted.
 const RECORDS_MAX: usize = 1024;
 
-/// A connection to an agent. Any number of requests can be pending at once. Dropping the future of a request
-/// does not cancel the request.
+/// A connection to an agent. Any number of requests can be pending at once.
 ///
 /// A task on the current tokio runtime serves the connection, until the last clone of the client is dropped.
 ///
@@ -52,6 +51,11 @@ const RECORDS_MAX: usize = 1024;
 /// - [`Error::Agent`] if the agent rejects the request, for example because the client has not authenticated.
 /// - [`Error::Closed`] if the connection closes before the response arrives.
 /// - [`Error::BadResponse`] if the response has an unexpected form.
+///
+/// # Cancel safety
+/// You can drop the future of any request, and the connection stays usable. That doesn't cancel the request: once you
+/// have polled the future, the agent may execute it, and the client discards the response. A stream that it has opened
+/// then lasts until the connection closes. Dropping the future of [`connect`](Self::connect) closes its connection.
 #[derive(Debug, Clone)]
 pub struct Client {
     outgoing: mpsc::Sender<(Request, PendingRequest)>,

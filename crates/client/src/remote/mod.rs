@@ -27,6 +27,12 @@
 //! services::register(&client, &service).await?;
 //! # Ok(()) }
 //! ```
+//!
+//! # Cancel safety
+//!
+//! Dropping a future [doesn't cancel its call](crate::Client#cancel-safety), so a write may still take effect. A function
+//! that needs several calls sends no further ones. If it has opened a list or a watch of values, the agent keeps that
+//! until the connection closes.
 
 mod call;
 pub mod health;
