@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
 from pathlib import Path
 
-from harness import run, until, write
+from harness import TIMEOUT, run, start, until, write
 from releases import instances, isolate_with_release, succeeds, values
 from testbed.agents import Agent, await_members
 from testbed.trust import revoked, roles, verified
@@ -277,6 +277,32 @@ def use_weights(owner: Agent, agents: list[Agent]) -> None:
     print("ok: set weights")
 
 
+def watch_services(client: Client, owner: Agent) -> None:
+    """An older agent has no watches, so the command polls it."""
+    name = f"watched-{client.name}"
+    watch = start(name, f"{client.program} services watch {name} -format=json -rpc-addr={client.agent.rpc_address}")
+
+    def last_change() -> tuple[str, str | None] | None:
+        lines = Path(f"{name}.log").read_text().split("\n")[:-1]
+        change = json.loads(lines[-1]) if lines else None
+        return change and (change["event"], change.get("instance", {}).get("status"))
+
+    try:
+        until("the start of the watch", last_change, ("synced", None))
+        for command, wanted in [
+            (f"services register -name={name} -port=80", ("added", "passing")),
+            (f"drain -service={name} on", ("changed", "drained")),
+            (f"services deregister {name}", ("removed", "drained")),
+        ]:
+            owner.command(command)
+            until(f"the watch after `{command}`", last_change, wanted)
+        assert watch.poll() is None
+    finally:
+        watch.terminate()
+        watch.wait(TIMEOUT)
+    print(f"ok: a watch of services by {client.name}")
+
+
 def use_maintenance(client: Client, agents: list[Agent]) -> None:
     """The commands that 0.2.0 has added, for a member that runs another program than the client's agent."""
     member = next(agent for agent in agents if agent.program != client.agent.program)
@@ -445,6 +471,9 @@ def test(new, old):
     if not is_0_1(old):
         for client in clients:
             use_maintenance(client, agents)
+    for client in clients:
+        if client.program == new:
+            watch_services(client, agents[-1])
     use_weights(agents[-1], agents)
     use_many_services(agents[-1], agents)
     errors = [line for agent in agents[:2] for line in Path(f"{agent.name}.log").read_text().splitlines() if "out of range" in line]
