@@ -51,6 +51,9 @@ const DEPLOY_FLAGS: [&str; 4] = ["at-a-time", "results", "service", "where"];
 /// The flags that keep a query from reaching all members at once. People expect them of an event too.
 const SELECTORS: [&str; 5] = ["node", "where", "tag", "service", "at-a-time"];
 
+/// Scripts pass these to their handlers, as in `serf event deploy --tag=v2`, so with two dashes they only get a note.
+const HANDLER_OPTIONS: [&str; 3] = ["name", "service", "tag"];
+
 /// Returns the notes about flags that are dropped as in HashiCorp's Serf, or the reason to refuse the line.
 pub(crate) fn check(command: &Command, words: &[Text], flags: &Flags) -> Result<Vec<String>, String> {
     check_values(command, flags)?;
@@ -61,6 +64,10 @@ pub(crate) fn check(command: &Command, words: &[Text], flags: &Flags) -> Result<
     notes.extend(command.flags().filter_map(|flag| comma_note(flag, flags)));
     if let Some(word) = flags.flag_after_arguments().filter(|_| command.connects) {
         notes.push(format!("{word} follows an argument, so it is not parsed as a flag; put flags first."));
+    } else if command.flag("payload-file").is_some() {
+        let mut names = flags.split_arguments().0.iter().filter_map(flag_name);
+        let option = names.find(|name| HANDLER_OPTIONS.contains(&name.as_str()));
+        notes.extend(option.map(|name| format!("--{name} is sent as the payload, and selects no members.")));
     }
     Ok(notes)
 }
@@ -162,18 +169,18 @@ impl<'a> Slip<'a> {
         let text = word.to_string();
         let (name, value) = text.split_at(text.find('=').unwrap_or(text.len()));
 
-        let meant = if let Some(name) = name.strip_prefix("--").or_else(|| name.strip_prefix('-')) {
-            // A slip keeps the first letter: `-mode` is no `-node`.
-            let strict = command.flags().map(|flag| flag.name).filter(|own| !is_lenient(command, own));
-            let similar =
-                strict.chain(SELECTORS).filter(|own| own.get(..1).is_some_and(|it| name.starts_with(it)));
-            if name == "name" { "node" } else { nearest(name, similar)? }
-        } else {
-            // `tag=v2` and `service=web` are common payloads.
-            let is_meant =
-                |own: &&str| *own == name && !matches!(name, "tag" | "service") && !value.is_empty();
-            SELECTORS.into_iter().find(is_meant).filter(|own| command.flag(own).is_some())?
-        };
+        let has_two_dashes = name.starts_with("--");
+        let name = name.strip_prefix("--").or_else(|| name.strip_prefix('-'))?;
+
+        // A slip keeps the first letter: `-mode` is no `-node`.
+        let strict = command.flags().map(|flag| flag.name).filter(|own| !is_lenient(command, own));
+        let similar =
+            strict.chain(SELECTORS).filter(|own| own.get(..1).is_some_and(|it| name.starts_with(it)));
+        let meant = if name == "name" { "node" } else { nearest(name, similar)? };
+
+        if has_two_dashes && (HANDLER_OPTIONS.contains(&name) || HANDLER_OPTIONS.contains(&meant)) {
+            return None;
+        }
         Some(Self { word, meant, value: value.to_owned() })
     }
 
