@@ -33,7 +33,9 @@ pub async fn has_running_original(config: &Config) -> bool {
         replay.finish().known.into_iter().partition(|(it, _)| *it == name);
 
     let known = former.iter().chain(others.iter().take(ASKED_MAX)).map(|(_, address)| address.to_string());
-    let seeds = config.settings.start_join.iter().chain(&config.settings.retry_join).take(PEERS_MAX).cloned();
+    // Commands and SRV lookups could use up the whole wait.
+    let retry_join = JoinList::new(&config.settings.retry_join);
+    let seeds = config.settings.start_join.iter().chain(retry_join.addresses()).take(PEERS_MAX).cloned();
     let addresses: Vec<String> = known.chain(seeds).collect();
 
     let mut searches: FuturesUnordered<_> =
