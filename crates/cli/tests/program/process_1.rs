@@ -106,7 +106,7 @@ fn job_of_once_as_process_1_keeps_its_signals_and_its_exit_code() {
 
     for (script, signal, code) in [
         ("echo started; exec sleep 600", "-TERM", 143),
-        ("trap 'exit 5' HUP; echo started; sleep 600 & wait", "-HUP", 5),
+        ("trap 'exit 5' USR1; echo started; sleep 600 & wait", "-USR1", 5),
     ] {
         let job = once(script);
         wait_for_output(&agent, "started");
