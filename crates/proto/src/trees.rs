@@ -1,4 +1,4 @@
-//! Collects iterators into B-trees with little code.
+//! Sorts slices, and collects iterators into B-trees, with little code.
 //!
 //! `collect` sorts the items first, and the compiler copies the sort for each call: about 6 KB of the program.
 
@@ -35,3 +35,8 @@ pub trait CollectTree: IntoIterator + Sized {
 }
 
 impl<I: IntoIterator> CollectTree for I {}
+
+/// A stable sort. It sorts the numbers and then moves the items, so all callers share one copy of the algorithm.
+pub fn sort_by_number<T>(items: &mut [T], number: impl FnMut(&T) -> u64) {
+    items.sort_by_cached_key(number);
+}

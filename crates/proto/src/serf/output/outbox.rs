@@ -17,6 +17,7 @@ use crate::serf::event::{Event, MemberChange, MemberEvent, UserEvent};
 use crate::serf::mark;
 use crate::serf::member::Status;
 use crate::swim::{EVENTS_KEPT, Instant, Name};
+use crate::trees::sort_by_number;
 
 /// Most bytes of user events held. Each event costs its name, its payload and [`EVENT_BYTES`]. An event that
 /// does not fit closes the window early, so none is lost.
@@ -195,7 +196,7 @@ impl Outbox {
         self.user_bytes = 0;
 
         let mut groups: Vec<Vec<UserEvent>> = mem::take(&mut self.user_events).into_values().collect();
-        groups.sort_by_key(|group| group[0].ltime);
+        sort_by_number(&mut groups, |group| group[0].ltime);
         for event in groups.into_iter().flatten() {
             self.push(Event::User(event));
         }

@@ -10,6 +10,7 @@ use crate::swim::contacts::surroundings::{Occupant, Surroundings};
 use crate::swim::identity::{Address, Name, Peer};
 use crate::swim::seeds::{ListId, SeedCommand, SeedOrigin, SeedState};
 use crate::swim::time::Instant;
+use crate::trees::sort_by_number;
 
 /// Most missing members. The one that was lost first is dropped first.
 pub(super) const MISSING_MAX: usize = 256;
@@ -356,7 +357,7 @@ fn draw<'a>(
     if granted(reason) < wanted(reason) {
         // Recent losses are more likely: members of another part of the cluster disappear together, and older
         // entries are often machines that no longer exist.
-        candidates.sort_by_key(|contact| core::cmp::Reverse(contact.since));
+        sort_by_number(&mut candidates, |contact| u64::MAX - contact.since.as_nanos());
         let newest = 1 + cx.rng.below(candidates.len());
         candidates.truncate(newest);
     }

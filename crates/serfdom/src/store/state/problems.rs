@@ -50,7 +50,7 @@ impl Problems {
         {
             files.extend(kept_files(directory_of(snapshot), &format!("{}.{DAMAGED}-", name.display())));
         }
-        files.sort();
+        files.sort_unstable();
         files.dedup();
 
         self.failures.iter().filter_map(LastFailure::get).chain(files).collect()
