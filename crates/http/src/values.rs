@@ -233,17 +233,21 @@ struct ValueRevert {
     version: usize,
     /// The `time` of that version. Each write renumbers the versions, so send it to be sure of getting the one you saw.
     time: Option<String>,
+    /// The `time` of version 0. Send it too, because writes in quick succession can have the same time.
+    current_time: Option<String>,
 }
 
 /// Restore an earlier version of a shared value
 ///
 /// Writes that version again with its flags, or deletes the key if the version is a deletion. The status is 404 if the
-/// agent has no such version, and 409 if the version has another `time`.
+/// agent has no such version, and 409 if `time` or `current_time` does not match.
 #[utoipa::path(post, path = "/v1/kv-revert", request_body = ValueRevert,
     responses((status = 200, description = "The version is the current one again.", body = WrittenValue)))]
 async fn revert_value(cx: Context, _: Query<NoParameters>, Json(revert): Json<ValueRevert>) -> ApiResult {
-    let ValueRevert { key, version: number, time } = revert;
+    let ValueRevert { key, version: number, time, current_time } = revert;
     let versions = cx.access().run::<ListVersions>(KeyRequest { key: key.clone() }).await.map_err(failed)?;
+
+    let has_newer = current_time.is_some() && versions.first().is_some_and(|it| it.time != current_time);
 
     let subject = format!("version {number} of the key {}", quote(key.as_bytes()));
     let Some(version) = versions.into_iter().nth(number) else {
@@ -252,9 +256,10 @@ async fn revert_value(cx: Context, _: Query<NoParameters>, Json(revert): Json<Va
             format!("this agent has no {subject}; look at its history again"),
         ));
     };
-    if time.is_some() && time != version.time {
-        let message =
-            format!("{subject} has another time, so the key may have changed; look at its history again");
+    if has_newer || (time.is_some() && time != version.time) {
+        let message = format!(
+            "{subject} is not the one that you saw, so the key may have changed; look at its history again"
+        );
         return Err((StatusCode::CONFLICT, message));
     }
 

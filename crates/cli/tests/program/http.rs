@@ -371,12 +371,17 @@ fn revert_restores_the_version_that_the_client_saw() {
     assert_eq!(send(&http, "DELETE /v1/kv/k", &[], "").status, 200);
 
     assert_eq!(revert(json!({"key": "k", "version": 1, "time": "2020-01-01T00:00:00.000Z"})), 409);
+    let earlier = "2020-01-01T00:00:00.000Z";
+    assert_eq!(revert(json!({"key": "k", "version": 1, "time": time_of(1), "current_time": earlier})), 409);
     assert_eq!(revert(json!({"key": "k", "version": 2})), 404);
     assert_eq!(revert(json!({"key": "", "version": 1})), 400);
     assert_eq!(revert(json!({"key": "k"})), 422);
     assert_eq!(get(&http, "/v1/kv/k").status, 404);
 
-    assert_eq!(revert(json!({"key": "k", "version": 1, "time": time_of(1)})), 200);
+    assert_eq!(
+        revert(json!({"key": "k", "version": 1, "time": time_of(1), "current_time": time_of(0)})),
+        200
+    );
     let restored = get(&http, "/v1/kv/k");
     assert!(restored.body == "good" && restored.has("x-serf-flags: 7"), "{restored:?}");
 

@@ -17,10 +17,11 @@ export function versionsPanel(key) {
     return parts.panel("Versions", null, absent);
   }
 
+  const [current] = list.document.versions;
   const items = list.document.versions.map((version) => {
     const { number, time, writer } = version;
     const origin = [time ? clock(time) : "Unknown time", writer && [" by ", parts.untrusted(writer)]];
-    const action = number === 0 ? h("span.tag", null, "current") : restoreButton(key, version);
+    const action = number === 0 ? h("span.tag", null, "current") : restoreButton(key, version, current);
     return h("li", { key: time }, h("div", null, h("p.muted", null, origin), contentOf(version)), action);
   });
   return parts.panel("Versions", null, h("ol.versions", null, items));
@@ -45,8 +46,8 @@ function contentOf(version) {
     : whole;
 }
 
-/** @param {string} key @param {ValueVersion} version */
-function restoreButton(key, version) {
+/** @param {string} key @param {ValueVersion} version @param {ValueVersion} current */
+function restoreButton(key, version, current) {
   const { number, time, deleted } = version;
 
   return access !== "read-only" && dialogButton("Restore", `Restore version ${number}`, {
@@ -56,7 +57,7 @@ function restoreButton(key, version) {
     confirm: "Restore now",
     isDestructive: true,
     async send() {
-      const body = JSON.stringify({ key, version: number, time });
+      const body = JSON.stringify({ key, version: number, time, current_time: current.time });
       const { warning } = await (await request("v1/kv-revert", { method: "POST", body })).json();
       return { result: "Restored.", warning };
     },
