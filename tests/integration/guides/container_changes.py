@@ -28,9 +28,10 @@ def start_shop(watcher, name):
 
 
 def remove_all(watcher):
+    # The service of a container that has just ended may vanish meanwhile.
     for name in instances(watcher.agent):
-        watcher.agent.command(f"drain -service={name} off")
-        watcher.agent.command(f"services weight {name} reset")
+        watcher.agent.attempt(f"drain -service={name} off")
+        watcher.agent.attempt(f"services weight {name} reset")
     for name in watcher.engine.command("ps -q").split():
         watcher.engine.command(f"kill {name}")
     watcher.engine.command(f"rm -f {' '.join(watcher.engine.command('ps -aq').split())}")
