@@ -34,7 +34,12 @@ impl TemplateReporter {
     }
 
     /// Sets the result of the last update.
-    pub fn set(&self, error: Option<&TemplateError>, warning: Option<String>) {
+    pub fn set(&self, error: Option<&TemplateError>) {
+        self.set_with_warning(error, None);
+    }
+
+    /// Like [`Self::set`], with the probable mistakes of the template.
+    pub fn set_with_warning(&self, error: Option<&TemplateError>, warning: Option<String>) {
         self.latest.send_replace(Report::new(&self.file, error).with_warning(warning));
     }
 

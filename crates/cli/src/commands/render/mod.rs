@@ -96,7 +96,7 @@ async fn start(flags: &Flags, prints: bool) -> Result<(Template, RemoteAgent)> {
 /// Under a service manager, only its journal would have this error.
 async fn report_failed_start(flags: &Flags, error: &str) {
     let reporter = TemplateReporter::new(&flags.text("to"));
-    reporter.set(Some(&as_template_error(error)), None);
+    reporter.set(Some(&as_template_error(error)));
 
     if let Ok(Ok(client)) = timeout(PROBE_INTERVAL, reconnect(flags)).await {
         reporter.send(&client).await;
@@ -134,7 +134,10 @@ async fn keep_up_to_date(
     loop {
         let (changed, changes) = watch::channel(());
         let follow = follow(&group, agent, changes, |template, outcome, is_news| {
-            reporter.set(reload_error.as_ref().or_else(|| outcome.as_ref().err()), template.warning());
+            reporter.set_with_warning(
+                reload_error.as_ref().or_else(|| outcome.as_ref().err()),
+                template.warning(),
+            );
             if let Some(warning) = template.new_warning() {
                 log_error(&format!("warning: {warning}"));
             }
