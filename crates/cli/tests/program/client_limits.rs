@@ -11,6 +11,8 @@ use serfdom_client::{Request, Value};
 use serfdom_proto::wire::msgpack::Reader;
 
 use crate::agents::{Agent, Program};
+use crate::harness::host::free_address;
+use crate::harness::http::get;
 use crate::harness::rpc::{
     HANDSHAKE, RpcClient, assert_serves, connect, connect_with_handshake, encode_auth, fire, read_to_end,
 };
@@ -34,6 +36,12 @@ fn dropped_events(log: &str, from: &str) -> usize {
     let lines = log.lines().filter_map(|line| line.split_once(&start));
     let count = |rest: &str| rest.split(' ').next().and_then(|n| n.parse::<usize>().ok()).expect("a count");
     lines.map(|(_, rest)| count(rest)).sum()
+}
+
+fn dropped_messages(http: &str) -> usize {
+    let metrics = get(http, "/metrics").body;
+    let line = metrics.lines().find(|line| line.contains("rpc_message") && line.contains("\"slow\""));
+    line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect("a counter")
 }
 
 /// Returns invalid input of 1 MiB each: a name, whether to send a handshake first, and the bytes.
@@ -68,7 +76,8 @@ fn misbehaving_clients_do_not_affect_others() {
     const NOISE: usize = 3500;
     // Streams of the client that does not read. More streams fill its buffers sooner.
     const IDLE_READERS: usize = 8;
-    let agent = Agent::started(Program::Ours, "popular", &["-log-level=warn"]);
+    let http = free_address();
+    let agent = Agent::started(Program::Ours, "popular", &["-log-level=warn", &format!("-http-addr={http}")]);
     let files = agent.open_files();
     let check_resources = |what: &str| {
         // To see these figures, run `cargo test -p serfdom-cli client_limits -- --nocapture`.
@@ -137,8 +146,12 @@ fn misbehaving_clients_do_not_affect_others() {
     let mut arrived = 0;
     let dropped = until("all events have arrived or are reported as dropped", || {
         arrived += idle_reader.count_messages();
-        let dropped = dropped_events(&agent.log(), &from);
-        (arrived + dropped == IDLE_READERS * (NOISE + TICKS + 1)).then_some(dropped)
+        let log = agent.log();
+        let (missing, logged) = (IDLE_READERS * (NOISE + TICKS + 1) - arrived, dropped_events(&log, &from));
+        // A slow machine reports more often than the log allows. The metric also counts the monitor's lines.
+        let is_suppressed = log.lines().any(|line| line.contains("Dropping") && line.contains("suppressed"));
+        (logged == missing || (is_suppressed && logged < missing && dropped_messages(&http) >= missing))
+            .then_some(logged)
     });
     assert!(dropped > 0, "the buffers are larger than {NOISE} events");
     let log = agent.log();
