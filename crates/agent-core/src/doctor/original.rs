@@ -9,6 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use serfdom::proto::serf::snapshot::Replay;
 use serfdom_config::Config;
 use serfdom_config::seeds::JoinList;
+use serfdom_support::files;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -24,10 +25,10 @@ pub async fn has_running_original(config: &Config) -> bool {
     let Some(name) = serfdom::internal::former_name(&config.node) else { return false };
     let doctor = Doctor::new(config, watch::channel(JoinList::new(&[])).1);
 
-    // An image is often made after a leave, and the original has returned since.
+    // The members from before a leave count too, because an image is often made while the agent is stopped.
     let mut replay = Replay::new(true);
     if let Some(path) = config.node.snapshot_path.as_ref().filter(|path| path.is_file()) {
-        replay.feed(&std::fs::read(path).unwrap_or_default());
+        replay.feed(&files::read_own(path).unwrap_or_default());
     }
     let (former, others): (Vec<_>, Vec<_>) =
         replay.finish().known.into_iter().partition(|(it, _)| *it == name);
