@@ -4,6 +4,7 @@
 
 pub(crate) mod banner;
 mod console;
+mod early_stop;
 mod handover;
 mod ready;
 mod reload;
@@ -28,6 +29,7 @@ use serfdom_support::platform;
 use serfdom_support::platform::{Signal, SignalKind, open_files, systemd};
 use tokio::task::yield_now;
 
+use self::early_stop::EarlyStop;
 use self::handover::{Received, Suspended};
 use self::reload::Reloader;
 use self::restart::Successor;
@@ -77,6 +79,11 @@ fn run_as(sources: &Sources, program: Option<PathBuf>) -> u8 {
 
 fn run_blocking(sources: &Sources, program: Option<PathBuf>) -> Result<u8, ProcessError> {
     let received = Received::take();
+    // A restarted agent is a member already, so a signal must not end it at once.
+    let early_stop = match received.header {
+        Some(_) => None,
+        None => EarlyStop::start().map_err(ProcessError::Signals)?,
+    };
     let program = program
         .map(|found| received.header.as_ref().and_then(|header| header.program.clone()).unwrap_or(found));
     open_files::raise_limit();
@@ -89,7 +96,7 @@ fn run_blocking(sources: &Sources, program: Option<PathBuf>) -> Result<u8, Proce
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(ProcessError::Runtime)?;
     // Boxed, because each copy of this large future would leave pages of the stack in memory.
-    let result = runtime.block_on(Box::pin(run_agent(sources, program, received, &log)));
+    let result = runtime.block_on(Box::pin(run_agent(sources, program, received, early_stop, &log)));
     // Does not wait for name lookups that are still running.
     runtime.shutdown_background();
 
@@ -105,9 +112,9 @@ async fn run_agent(
     sources: &Sources,
     program: Option<PathBuf>,
     mut received: Received,
+    early_stop: Option<EarlyStop>,
     log: &Log,
 ) -> Result<u8, ProcessError> {
-    // A restarted agent is a member already, so a signal must not end it at once.
     let signals = received.header.as_ref().map(Signals::after_restart).transpose()?;
     // The watchdog keeps running during `serf restart`, and the next steps can block this thread.
     systemd::postpone_watchdog(ready::START_EXTENSION).await;
@@ -121,7 +128,7 @@ async fn run_agent(
     received.inheritance.handover.take_if(|handover| !handover.is_for(&config));
     let is_resumed = received.inheritance.handover.is_some();
     let (agent, Signals { signals, restarts }) =
-        start::start(config, log, received.inheritance, signals).await?;
+        start::start(config, log, received.inheritance, signals, early_stop).await?;
     systemd::feed_watchdog();
 
     let reloader = Reloader::new(sources, agent.config());

@@ -19,6 +19,7 @@ use tokio::task::spawn_blocking;
 
 use super::banner::banner;
 use super::console;
+use super::early_stop::EarlyStop;
 use super::handover::Header;
 use crate::agent::Agent;
 use crate::agent::error::StartError;
@@ -113,13 +114,15 @@ pub(super) async fn start(
     log: &Log,
     inheritance: Inheritance,
     signals: Option<Signals>,
+    early_stop: Option<EarlyStop>,
 ) -> Result<(Agent, Signals), ProcessError> {
     let starting = Starting::bind(config, Some(log.clone()), inheritance).await?;
     // The runtime has one thread, so no check has run yet.
     export_rpc_addr(address_for_scripts(&starting.bound().config.rpc_addr));
 
-    // Until here a signal ends the process at once, even during a name lookup. Only process 1 does not receive it.
+    // Until here a signal ends the process at once, even during a name lookup.
     let mut signals = signals.map_or_else(Signals::listen, Ok)?;
+    drop(early_stop);
     let dumps = listen_for(SignalKind::DumpMetrics).map_err(ProcessError::Signals)?;
     reaper::start().map_err(ProcessError::Signals)?;
     tokio::spawn(dump_metrics(dumps, starting.telemetry().clone()));

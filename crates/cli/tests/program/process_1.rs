@@ -1,6 +1,7 @@
 //! Commands as process 1, as in a container without an init program.
 
 use std::fs::{self, File};
+use std::os::unix::fs::OpenOptionsExt;
 use std::process::{Command, Stdio};
 
 use serfdom_testing::skip;
@@ -12,6 +13,7 @@ use crate::kv::kv;
 use crate::service_discovery::KillOnDrop;
 
 const SEPARATE: [&str; 4] = ["--pid", "--fork", "--kill-child", "--mount-proc"];
+const O_NONBLOCK: i32 = 0o4000;
 
 /// A command in its own process namespace. It writes to the file `output`.
 struct Container(KillOnDrop);
@@ -92,6 +94,23 @@ fn commands_as_process_1_obey_the_stop_signals() {
         for (signal, code) in [("-TERM", 143), ("-INT", 0)] {
             let command = Container::start(&agent, arguments);
             wait_for_output(&agent, output);
+            assert_eq!(command.stop(signal), Some(code), "{arguments:?} {signal}");
+        }
+    }
+}
+
+#[test]
+fn commands_as_process_1_obey_the_stop_signals_while_their_start_hangs() {
+    let Some(agent) = agent_if_permitted() else { return };
+    let pipe = agent.path("pipe");
+    assert!(Command::new("mkfifo").arg(&pipe).status().expect("it runs").success());
+
+    for arguments in [["agent", "-config-file=pipe"], ["monitor", "-rpc-auth-file=pipe"]] {
+        for (signal, code) in [("-TERM", 143), ("-INT", 130)] {
+            let command = Container::start(&agent, &arguments);
+            // This fails until the pipe has a reader, which then waits for data.
+            let open = || File::options().write(true).custom_flags(O_NONBLOCK).open(&pipe).ok();
+            let _writer = until("the command reads the pipe", open);
             assert_eq!(command.stop(signal), Some(code), "{arguments:?} {signal}");
         }
     }
