@@ -51,6 +51,10 @@ impl Doubts {
         None
     }
 
+    pub(crate) fn retain(&self, is_kept: fn(&Doubt) -> bool) {
+        self.list().retain(is_kept);
+    }
+
     pub(crate) fn describe(&self) -> Option<String> {
         let texts: Vec<_> = self.list().iter().map(Doubt::describe).collect();
         (!texts.is_empty()).then(|| texts.join("; "))

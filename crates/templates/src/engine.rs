@@ -10,9 +10,9 @@ use serfdom_support::text::logged_name;
 
 use crate::doubts::Doubts;
 use crate::errors::describe;
-use crate::filters;
 use crate::functions::{Ask, Input, context};
 use crate::limits::{LimitedOutput, OUTPUT_MAX, RECURSION_MAX};
+use crate::{filters, trial};
 
 /// The input of the engine. Without a cluster, only the syntax is checked.
 pub(crate) type Job = (Source, Option<Input>);
@@ -62,16 +62,28 @@ pub(crate) fn render(
 ) -> Result<Rendered, String> {
     let doubts = Doubts::default();
     let describe = |error| describe(&path, &error, doubts.describe());
-    let engine = environment(steps).map_err(describe)?;
+    let mut engine = environment(steps).map_err(describe)?;
+    if cluster.as_ref().is_some_and(|input| input.is_trial) {
+        engine.set_fuel(Some(trial::STEPS));
+        // The made-up members have no tags.
+        engine.set_undefined_behavior(UndefinedBehavior::Chainable);
+    }
     let template = engine.template_from_named_str(&path, &text).map_err(describe)?;
 
     let mut output = LimitedOutput::default();
     if let Some(input) = cluster {
+        let is_trial = input.is_trial;
+        let ask: Ask = if is_trial { Box::new(|query| Ok(vec![trial::answer(query)])) } else { ask };
         let rendered = template.render_captured_to(context(input, ask, doubts.clone()), &mut output);
-        if output.is_exceeded {
+
+        if is_trial {
+            // An error may come from the made-up data, so it only ends the search.
+            doubts.retain(trial::holds_in_any_cluster);
+        } else if output.is_exceeded {
             return Err(format!("{path}: the result is larger than {} MiB", OUTPUT_MAX >> 20));
+        } else {
+            rendered.map_err(describe)?;
         }
-        rendered.map_err(describe)?;
     }
 
     let result = String::from_utf8(output.bytes).map_err(|error| format!("{path}: {error}"))?;

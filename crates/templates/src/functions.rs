@@ -29,6 +29,9 @@ pub(crate) struct Input {
     pub(crate) node: Option<MemberRow>,
     pub(crate) round_trips: RoundTrips,
     pub(crate) locality: Locality,
+    /// Whether the cluster is the made-up one of [`crate::trial`].
+    #[serde(default)]
+    pub(crate) is_trial: bool,
 }
 
 /// Asks for each thing once, so that a template sees one version of it.
@@ -37,13 +40,14 @@ struct Functions {
     doubts: Doubts,
     local: String,
     round_trips: RoundTrips,
+    is_trial: bool,
     members: OnceLock<Result<Vec<Arc<Member>>, String>>,
     /// The results of the other queries. `None` for a missing key.
     results: Mutex<BTreeMap<Query, Option<Value>>>,
 }
 
 pub(crate) fn context(
-    Input { local, node, round_trips, locality }: Input,
+    Input { local, node, round_trips, locality, is_trial }: Input,
     ask: Ask,
     doubts: Doubts,
 ) -> Value {
@@ -52,6 +56,7 @@ pub(crate) fn context(
         doubts,
         local,
         round_trips,
+        is_trial,
         members: OnceLock::new(),
         results: Mutex::default(),
     });
@@ -108,7 +113,7 @@ impl Functions {
         let selector = Selector(pairs.collect::<Result<_, Error>>()?);
 
         let mut selected: Vec<_> =
-            all.iter().filter(|it| selector.matches(&it.entry.tags)).cloned().collect();
+            all.iter().filter(|it| self.is_trial || selector.matches(&it.entry.tags)).cloned().collect();
         if selected.is_empty() {
             tags.args().for_each(|key| self.review_tag(key, all));
         }

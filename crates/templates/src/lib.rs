@@ -30,6 +30,7 @@ pub mod subscriber;
 mod target;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod usage;
 pub mod view;
 mod worker;
@@ -257,6 +258,12 @@ pub enum TemplateError {
 /// The result of an update: whether it has replaced the file or run the `then` command.
 pub type Outcome = Result<bool, TemplateError>;
 
+/// The probable mistakes in a template that show without a cluster, such as a field that does not exist. It blocks.
+pub fn trial_warning(template: &Template) -> Option<String> {
+    let source = template.source.clone().ok()?;
+    worker::run((source, Some(trial::input())), None).ok()?.warning
+}
+
 impl Template {
     /// The error if the template could not be read, or has invalid syntax.
     pub fn source_error(&self) -> Option<&TemplateError> {
@@ -294,6 +301,7 @@ impl Template {
                 node: snapshot.local_member(),
                 round_trips,
                 locality: snapshot.locality().clone(),
+                is_trial: false,
             };
             worker::run((source, Some(input)), Some(snapshot)).map_err(TemplateError::Render)
         });

@@ -8,7 +8,7 @@ use serfdom::proto::trees::CollectTree;
 use serfdom_config::{Kind, Loaded};
 use serfdom_support::platform::user::User;
 use serfdom_support::text::quote;
-use serfdom_templates::{Template, TemplateError, access_problem};
+use serfdom_templates::{Template, TemplateError, access_problem, trial_warning};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinError;
 
@@ -74,8 +74,8 @@ fn by_name(templates: &[Template]) -> BTreeMap<String, Template> {
     named.map(|template| (template.settings.name.clone(), template.clone())).collect_tree()
 }
 
-/// Adds a warning for each template that the agent will not be able to read or write. An error would keep the node out
-/// of its cluster, because the systemd unit runs this check before each start.
+/// Adds a warning for each template that the agent will not be able to read or write, or that has a probable mistake.
+/// An error would keep the node out of its cluster, because the systemd unit runs this check before each start.
 pub fn check_templates(loaded: &mut Loaded) {
     let templates = loaded.config.settings.templates.clone();
     if templates.is_empty() {
@@ -85,7 +85,10 @@ pub fn check_templates(loaded: &mut Loaded) {
     // Operators run the check as root, and the agent as the user that owns its data.
     let user = loaded.config.node.data_dir.as_deref().map(User::owner_of).unwrap_or_default();
     for (index, template) in templates.iter().enumerate() {
-        if let Some(problem) = access_problem(template, &user) {
+        let valid = loaded.config.templates.iter().find(|it| it.settings.from == template.from);
+        let mistakes = valid.and_then(trial_warning);
+
+        for problem in access_problem(template, &user).into_iter().chain(mistakes) {
             loaded.report(Kind::Warning, &format!("templates[{index}]"), problem, "");
         }
     }

@@ -84,6 +84,41 @@ fn bad_value_in_serf_render_is_reported_also_after_a_restart_of_the_agent() {
 }
 
 #[test]
+fn check_config_warns_of_the_mistakes_that_need_no_cluster() {
+    let agent = configured("node", &json!({}));
+    let settings = json!({"bind": "127.0.0.1", "templates": [{"from": "in", "to": "out"}]});
+    agent.write("checked.json", &settings.to_string());
+
+    for (template, warning) in [
+        (
+            "{% for s in services('web', role='a') if s.Port %}x{% endfor %}",
+            Some("instances have no field 'Port'"),
+        ),
+        (
+            "{% for m in members(role='a') %}{{ m.tags.x }}{{ m.Addr }}{% endfor %}",
+            Some("members have no field 'Addr'"),
+        ),
+        (
+            "{{ kv('n') | int }}{{ local(services()) | map(attribute='address') | list }}",
+            Some("instances have no field"),
+        ),
+        ("{{ services('web', tag=['v2']) | length }}", Some("the argument 'tag' is a list")),
+        ("{% for m in members(name='a') %}{{ m.endpoint }}{{ m[kv('field')] }}{% endfor %}", None),
+        ("{{ services(node.tags.get('pool')) | length }}{{ services(node.tags.pool) }}", None),
+        ("{% for a in range(99999) %}{% for b in range(99999) %}{% endfor %}{% endfor %}", None),
+    ] {
+        agent.write("in", template);
+        let mut check = serf(&agent, &["agent", "-check-config", "-config-file=checked.json"]);
+        let output = check.output().expect("the program starts");
+
+        let report = String::from_utf8_lossy(&output.stdout);
+        let found = report.split_once("warning: 'templates[0]': ").map(|(_, rest)| rest);
+        assert!(output.status.success() && found.is_some() == warning.is_some(), "{template}: {report}");
+        assert!(found.unwrap_or_default().contains(warning.unwrap_or_default()), "{template}: {report}");
+    }
+}
+
+#[test]
 fn misspelt_field_is_a_warning_in_the_log_and_the_status_until_it_is_corrected() {
     let mut agent = configured("node", &json!({}));
     agent.write("in", "{% for m in members() if m.Addr %}{{ m.name }}{% endfor %}");

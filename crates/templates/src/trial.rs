@@ -1,0 +1,64 @@
+//! Finds mistakes without a cluster, by rendering a template for a made-up one in which each query has one result.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use serfdom_discovery::catalog::RoundTrips;
+use serfdom_discovery::locality::Locality;
+use serfdom_discovery::service::Service;
+
+use crate::doubts::Doubt;
+use crate::functions::Input;
+use crate::query::{InstanceRow, MemberRow, Query, Row};
+use crate::view::Entry;
+
+/// Each name and value. It also passes for a number, for JSON and for YAML.
+const SAMPLE: &str = "1";
+/// The limit of steps. It is low, because systemd runs the trial before each start.
+pub(crate) const STEPS: u64 = 100_000;
+
+pub(crate) fn input() -> Input {
+    Input {
+        local: SAMPLE.into(),
+        node: Some(member()),
+        round_trips: RoundTrips::new(),
+        locality: Locality::default(),
+        is_trial: true,
+    }
+}
+
+pub(crate) fn answer(query: &Query) -> Row {
+    match query {
+        Query::Members => Row::Member(member()),
+        Query::Instances { .. } => Row::Instance(Box::new(InstanceRow {
+            member: member(),
+            service: Service::new(SAMPLE, 1),
+            status: "passing".into(),
+            is_available: true,
+        })),
+        Query::Value { key } => Row::Value(key.clone(), Some(SAMPLE.into())),
+        Query::Values { prefix } => Row::Value(format!("{prefix}{SAMPLE}"), Some(SAMPLE.into())),
+    }
+}
+
+/// Whether a doubt comes from the template, and not from the made-up data.
+pub(crate) fn holds_in_any_cluster(doubt: &Doubt) -> bool {
+    match doubt {
+        Doubt::InstanceField(name) | Doubt::MemberField(name) | Doubt::KeyInTagList(name) => {
+            !name.contains(SAMPLE)
+        }
+        Doubt::Argument { kind, .. } => *kind != "none",
+        Doubt::MemberTag { .. } => false,
+    }
+}
+
+fn member() -> MemberRow {
+    let entry = Entry {
+        name: SAMPLE.into(),
+        hostname: SAMPLE.into(),
+        ip: Ipv4Addr::LOCALHOST.into(),
+        status: "alive".into(),
+        tags: BTreeMap::new(),
+    };
+    MemberRow { entry, outage: None }
+}
