@@ -302,6 +302,10 @@ pub(crate) struct CheckObject<'a> {
     pub(crate) service_tags: &'a [CompactString],
     #[serde(rename = "Type")]
     pub(crate) kind: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub(crate) interval: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub(crate) timeout: &'a str,
     pub(crate) definition: Empty,
     #[serde(flatten)]
     pub(crate) indexes: ObjectIndexes,
@@ -326,6 +330,8 @@ impl<'a> CheckObject<'a> {
             service_name: "",
             service_tags: &[],
             kind: "",
+            interval: "",
+            timeout: "",
             definition: Empty {},
             indexes: INDEXES,
         }
@@ -336,6 +342,8 @@ impl<'a> CheckObject<'a> {
             notes: check.notes().into(),
             output: output(check, errors).into(),
             kind: check.kind(),
+            interval: check.details.as_ref().map_or("", |details| &details.interval),
+            timeout: check.details.as_ref().map_or("", |details| &details.timeout),
             ..Self::of_node(node, id, check.title(), check.status().into())
         }
     }

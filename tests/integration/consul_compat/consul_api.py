@@ -47,6 +47,15 @@ def own_sentences(request: str, consul: Record, ours: Record) -> None:
 
 
 @difference
+def times_of_checks(request: str, consul: Record, ours: Record) -> None:
+    """A check has its `Interval` and `Timeout`, as in later versions of Consul."""
+    for check in objects(ours):
+        if "CheckID" in check:
+            check.pop("Interval", None)
+            check.pop("Timeout", None)
+
+
+@difference
 def member_tags(request: str, consul: Record, ours: Record) -> None:
     """The tags of a member are its metadata, including `drained`. Consul's own tags describe its servers and segments."""
     for each in objects(ours):

@@ -62,6 +62,33 @@ fn check_id_of_a_service_hides_no_check_of_the_node() {
 }
 
 #[test]
+fn filter_selects_checks_by_interval_and_timeout_on_each_member() {
+    let ((a, api), (b, peer)) =
+        (InProcess::with_consul("a", json!({})), InProcess::with_consul("b", json!({})));
+    b.join(&a);
+    let checks = json!([
+        {"CheckID": "slow", "TCP": api, "Interval": "90s", "Timeout": "500ms"},
+        {"CheckID": "fast", "TCP": api, "Interval": "10s"},
+        {"CheckID": "ttl", "TTL": "1h"},
+    ]);
+    put(&api, "service/register", &json!({"Name": "web", "Checks": checks}));
+
+    for address in [&api, &peer] {
+        let selected = |filter: &str| -> Vec<Value> {
+            let checks = get(address, &format!("/v1/health/checks/web?filter={filter}")).json();
+            checks.as_array().into_iter().flatten().map(|check| check["CheckID"].clone()).collect()
+        };
+        until("the checks arrive", || (selected("").len() == 3).then_some(()));
+
+        assert_eq!(selected("Interval==%221m30s%22"), ["slow"]);
+        assert_eq!(selected("Timeout==%22500ms%22"), ["slow"]);
+        assert_eq!(selected("Timeout==%22%22"), ["fast", "ttl"]);
+        assert_eq!(selected("Interval==%22%22"), ["ttl"]);
+    }
+    assert_eq!(get(&api, "/v1/agent/checks").json()["fast"]["Interval"], "10s");
+}
+
+#[test]
 fn registration_reaches_peers_and_survives_a_restart_as_it_came() {
     let (mut a, (b, peer)) = (agent("a"), InProcess::with_consul("b", json!({})));
     let data = format!("-data-dir={}", a.path("data").display());

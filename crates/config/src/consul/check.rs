@@ -191,7 +191,14 @@ impl ConsulCheck {
 
         let time = self.deregister_critical_service_after.to_std();
         let remove_after = if time.is_zero() { None } else { Some(time.max(REMOVE_AFTER_MIN)) };
-        let details = CheckDetails { title: self.name.clone(), notes: self.notes.clone(), kind: name.into() };
+        let text = |time: &GoDuration| if is_unset(time) { "".into() } else { time.to_string().into() };
+        let details = CheckDetails {
+            title: self.name.clone(),
+            notes: self.notes.clone(),
+            kind: name.into(),
+            interval: text(&self.interval),
+            timeout: text(&self.timeout),
+        };
         let output_max = self.output_max_size.map(|size| size.get() as usize);
         Ok(ServiceCheck {
             name: self.id.clone(),

@@ -200,7 +200,7 @@ impl Room {
     }
 }
 
-/// The part of a service, and the most bytes that it takes there without errors and reasons.
+/// The part of a service, and the most bytes that it takes there without errors, reasons and the times of its checks.
 fn need_of(definition: &Definition) -> (u8, usize) {
     let result = |check: &ServiceCheck| {
         largest(&CheckResult { details: check.details.clone(), ..passing(&check.name) })
@@ -217,7 +217,9 @@ fn need_of(definition: &Definition) -> (u8, usize) {
 }
 
 fn largest(check: &CheckResult) -> CheckResult {
-    CheckResult { is_failing: true, error: String::new(), ..check.clone() }
+    let mut largest = CheckResult { is_failing: true, ..check.clone() };
+    largest.clear_optional_texts();
+    largest
 }
 
 /// Checks that these services, and the checks of the node, fit into its member state. The error has the position of the

@@ -263,16 +263,16 @@ pub fn node_records(checks: Vec<CheckResult>, drain_reason: &str, has_services: 
     ])
 }
 
-/// A record without errors and reasons. `None` if nothing is left.
+/// A record without errors, reasons and the times of its checks. `None` if nothing is left.
 pub(super) fn without_texts(key: &str, record: &[u8]) -> Option<Vec<u8>> {
     if key == CHECKS_KEY {
         let mut checks: Vec<CheckResult> = serde_json::from_slice(record).ok()?;
-        clear_errors(&mut checks);
+        checks.iter_mut().for_each(CheckResult::clear_optional_texts);
         return Some(json(&checks));
     }
 
     let mut service: Service = serde_json::from_slice(record).ok()?;
-    clear_errors(&mut service.checks);
+    service.checks.iter_mut().for_each(CheckResult::clear_optional_texts);
     if let Some(details) = &mut service.details {
         details.drain_reason.clear();
         // The fields `weight` and `drained` have its effect.

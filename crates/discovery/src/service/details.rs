@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Not;
 
+use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::names::LABEL_MAX;
@@ -88,6 +89,12 @@ pub struct CheckDetails {
     pub notes: String,
     /// Consul's `Type`, such as `http` or `ttl`.
     pub kind: String,
+    /// Consul's `Interval` as Go prints it, such as `1m30s`. It is empty if the check sets none.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub interval: CompactString,
+    /// The same for `Timeout`.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub timeout: CompactString,
 }
 
 /// A host name is safe in DNS, in URLs and in configuration files. Names of containers may have `_`.

@@ -319,6 +319,15 @@ impl CheckResult {
         self.details.as_ref().map_or("", |details| &details.kind)
     }
 
+    /// Drops the texts that are announced only while there is room for them.
+    pub(crate) fn clear_optional_texts(&mut self) {
+        self.error.clear();
+        if let Some(details) = &mut self.details {
+            details.interval.clear();
+            details.timeout.clear();
+        }
+    }
+
     pub fn status(&self) -> CheckStatus {
         if self.is_failing {
             CheckStatus::Failing

@@ -123,7 +123,12 @@ impl CheckText {
             "warning" => CheckStatus::Warning,
             _ => CheckStatus::Failing,
         };
-        let details = CheckDetails { title: "Check".into(), notes: self.notes.clone(), kind: "test".into() };
+        let details = CheckDetails {
+            title: "Check".into(),
+            notes: self.notes.clone(),
+            kind: "test".into(),
+            ..CheckDetails::default()
+        };
         ServiceCheck {
             details: Some(Box::new(details)),
             ..self.with_rules(default_name, Some(status), OnRegistration::KeepsReport)

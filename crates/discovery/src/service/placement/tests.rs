@@ -11,6 +11,7 @@ use super::*;
 use crate::service::announcement::{
     AnnouncedState, Announcement, ERROR_MAX, Problems, node_records, service_key, service_record,
 };
+use crate::service::details::CheckDetails;
 use crate::service::{CheckResult, Service};
 use crate::testing;
 
@@ -100,6 +101,24 @@ fn services_of_a_full_part_fit_when_all_fail_with_long_errors() {
     assert!(services.len() == 61 && services.iter().all(|service| service.is_failing()));
     assert_eq!(services[0].checks[0].error.len(), ERROR_MAX);
     assert_eq!(without_parts(&state).services.len(), 61);
+}
+
+#[test]
+fn service_that_fits_only_without_the_interval_of_its_check_is_announced() {
+    let with_interval = |interval: &str, tag_size| {
+        let details = CheckDetails { interval: interval.into(), ..CheckDetails::default() };
+        let check = CheckResult { details: Some(details.into()), ..check("") };
+        Service { checks: [check].into(), ..service("web", tag_size, "") }
+    };
+    let (key, smallest) = record(with_interval("", 1));
+    let tag_size = 1 + MEMBER_STATE_BYTES_MAX - key.len() - smallest.expect("a record").len();
+
+    let (state, _) = announce(&mut node(), [record(with_interval("10s", tag_size))]);
+
+    assert_eq!(
+        state.part(part_of(&key)).and_then(|part| part.get(&key)),
+        record(with_interval("", tag_size)).1.as_deref()
+    );
 }
 
 #[test]
