@@ -21,6 +21,10 @@ from testbed.engines import IMAGE, Docker, Podman, private_system
 
 # The `-ttl` of the watchers, in seconds.
 TTL = 4
+# Containers with the commands that end them. The application waits after SIGTERM, so each exits with 137, as in a crash.
+STOPS = {"stopped": "stop", "killed": "kill", "removed": "rm -f"}
+# Containers with their options.
+CRASHES = {"crashed": "", "crashed-rm": "--rm"}
 [SHOP] = re.findall(rf"docker run -d --name shop-1 (.*?){IMAGE}\n", pages(), re.DOTALL)
 
 
@@ -256,6 +260,45 @@ def states_and_drain_are_independent(watcher, name):
     print(f"ok: {watcher.name}: a pause takes a container out, and a drain and a weight outlast a restart")
 
 
+def forced_stop_is_no_crash(watcher):
+    watcher.engine.run("forced", "-p 8080 -l SERVICE_NAME=shop --stop-timeout 1")
+    await_status(watcher.agent, "forced:8080", "passing")
+    watcher.engine.command("stop forced")
+    watcher.await_line("service 'forced:8080': removed")
+    print(f"ok: {watcher.name}: a stop that ends in SIGKILL removes the service")
+
+
+def only_a_crash_leaves_a_problem(watcher):
+    agent, engine = watcher.agent, watcher.engine
+
+    def gone():
+        problems = json.loads(agent.attempt("status -format=json").stdout)["problem_list"]
+        return {it["service"] for it in problems if it["code"] == "service-gone"} & {*CRASHES, *STOPS}
+
+    for name in [*STOPS, *CRASHES]:
+        engine.run(name, f"-p 8080 -l SERVICE_NAME={name} --stop-timeout 1 {CRASHES.get(name, '')}")
+        await_status(agent, f"{name}:8080", "passing")
+
+    for name, command in STOPS.items():
+        engine.command(f"{command} {name}")
+        watcher.await_line(f"service '{name}:8080': removed")
+    for name in CRASHES:
+        run(f"kill -KILL {json.loads(engine.command(f'inspect {name}'))[0]['State']['Pid']}")
+        watcher.await_line(f"service '{name}:8080': the container has exited with code 137")
+        await_status(agent, f"{name}:8080", "failing")
+    for name in CRASHES:
+        await_status(agent, f"{name}:8080", None)
+    until("the services that are gone", gone, set(CRASHES))
+
+    engine.command("start crashed")
+    until("the services that are gone", gone, {"crashed-rm"})
+    engine.command("stop crashed")
+    watcher.await_line("service 'crashed:8080': removed")
+    agent.command("services forget crashed-rm")
+    until("the services that are gone", gone, set())
+    print(f"ok: {watcher.name}: a crash leaves the problem service-gone, and a stop leaves none")
+
+
 def bad_container_affects_no_other(watcher):
     agent, engine = watcher.agent, watcher.engine
     agent.command("services register -name=web -port=80")
@@ -324,7 +367,9 @@ def test(program):
             print(f"ok: a kill costs {len(load.errors)} requests")
 
         states_and_drain_are_independent(podman, "other")
+        forced_stop_is_no_crash(podman)
         podman.process.kill()
+        only_a_crash_leaves_a_problem(docker)
         states_and_drain_are_independent(docker, "plain")
         bad_container_affects_no_other(docker)
 

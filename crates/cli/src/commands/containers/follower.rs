@@ -69,6 +69,7 @@ enum Response {
 /// The work during one subscription to the events.
 struct Session<'a> {
     engine: &'a Engine,
+    is_podman: bool,
     inventory: &'a watch::Sender<Inventory>,
     requests: FuturesUnordered<LocalBoxFuture<'a, Response>>,
     /// When each container needs an inspection.
@@ -85,6 +86,7 @@ impl<'a> Session<'a> {
     fn new(engine: &'a Engine, inventory: &'a watch::Sender<Inventory>) -> Self {
         Self {
             engine,
+            is_podman: false,
             inventory,
             requests: FuturesUnordered::new(),
             due: BTreeMap::new(),
@@ -96,7 +98,8 @@ impl<'a> Session<'a> {
 
     async fn run(mut self, outage: &mut Problems) -> Result<Infallible, EngineError> {
         let mut events = self.engine.events().await?;
-        if events.is_podman {
+        self.is_podman = events.is_podman;
+        if self.is_podman {
             self.list_after(PODMAN_INTERVAL, Scope::Running);
         } else {
             // Only these show a stop that is under way, so they must precede the first inspection.
@@ -162,17 +165,29 @@ impl<'a> Session<'a> {
         // Docker appends details, as in `health_status: healthy`.
         let action = action.split(':').next().unwrap_or_default();
 
+        let attributes = actor.attributes.unwrap_or_default();
+        let time = DateTime::from_timestamp_nanos(time);
+
         let signal = match action {
-            "kill" => actor.attributes.unwrap_or_default().get("signal").and_then(|it| signal_number(it)),
+            "kill" => attributes.get("signal").and_then(|it| signal_number(it)),
             "die" => Some(SIGKILL),
             _ => None,
         };
         if let Some(signal) = signal {
-            let time = DateTime::from_timestamp_nanos(time);
             self.inventory.send_if_modified(|inventory| inventory.record_signal(&actor.id, signal, time));
         }
 
+        if matches!(action, "kill" | "stop") {
+            self.inventory.send_if_modified(|inventory| inventory.record_stop(&actor.id, signal, time));
+        }
+
         if action == "die" {
+            // Podman may have no event for a stop, which would then look like a crash.
+            let code = attributes.get("exitCode").filter(|_| !self.is_podman);
+            if let Some(code) = code.and_then(|code| code.parse().ok()) {
+                self.inventory.send_modify(|inventory| inventory.record_exit(&actor.id, code, time));
+            }
+
             let dependants = self.inventory.borrow().in_network_of(&actor.id);
             for id in dependants {
                 self.inspect_after(Duration::ZERO, id);

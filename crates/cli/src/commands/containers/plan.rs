@@ -7,13 +7,15 @@ use serfdom_agent::remote::services::validate;
 use serfdom_client::remote::services::ServiceSettings;
 
 use super::container::State;
-use super::inventory::{Entry, Inventory};
+use super::inventory::{End, Entry, Inventory};
 use super::parser::parse;
 
 #[derive(Default)]
 pub(super) struct Plan {
     /// By their IDs.
     pub(super) services: BTreeMap<String, Wanted>,
+    /// The recent ends of containers, by [`Wanted::container_id`].
+    pub(super) ends: BTreeMap<String, End>,
     /// Why containers or services are left out.
     pub(super) errors: Vec<String>,
     pub(super) warnings: Vec<String>,
@@ -41,6 +43,9 @@ impl Plan {
         let mut plan = Self { is_complete: inventory.is_complete, ..Self::default() };
         for entry in entries {
             plan.add(entry, node);
+        }
+        for (id, end) in inventory.ends() {
+            plan.ends.insert(format!("{id:.12}"), end);
         }
         plan
     }

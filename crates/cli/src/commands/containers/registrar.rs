@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use xxhash_rust::xxh64::xxh64;
 
 use super::container::State;
+use super::inventory::End;
 use super::plan::{Plan, Wanted};
 use super::problems::Problems;
 use crate::output::{Output, escape_control, with_time};
@@ -76,6 +77,8 @@ struct Record {
     inherited: Option<Overrides>,
     /// `None` while no container is known.
     state: Option<State>,
+    /// Why the owner has ended. The plan forgets that, maybe before the lease runs out.
+    end: Option<End>,
     reported_at: Option<Instant>,
     rejected_at: Option<Instant>,
     rejection: Problems,
@@ -154,6 +157,9 @@ impl Registrar {
             if is_same_state && record.rejected_at.is_some_and(|time| time.elapsed() < RETRY_INTERVAL) {
                 continue;
             }
+
+            let end = record.owner.as_ref().and_then(|owner| plan.ends.get(owner));
+            record.end = end.copied().or(record.end).filter(|_| wanted.is_none());
 
             let has_ended = plan.is_complete || record.state.is_some() || record.inherited.is_some();
             let mut update = Update { agent, lease: &self.lease, id, record, out };
@@ -352,16 +358,28 @@ impl Update<'_> {
     }
 
     /// A service with an operator's drain or weight is left to its lease, so that both outlast a restart of the container.
+    /// So is that of a crashed container, because a deregistration would tell the cluster that it was retired on purpose.
     async fn remove(&mut self, found: &Found) -> Result {
         let is_news = self.record.state.take().is_some();
-        if found.overrides.is_empty() || self.record.inherited.is_some() {
+        let crash = match self.record.end {
+            Some(End::Crash(code)) => Some(format!("the container has exited with code {code}")),
+            Some(End::Requested) | None => None,
+        };
+
+        if (found.overrides.is_empty() && crash.is_none()) || self.record.inherited.is_some() {
             in_time(services::deregister(self.agent, self.id)).await?;
             *self.record = Record::default();
             self.log(None, "removed");
         } else if is_news || !found.is_failing {
-            self.report(STATE_CHECK, Err("the container has ended".to_owned())).await?;
-            let kept = if found.overrides.weight.is_some() { "weight" } else { "drain" };
-            self.log(None, &format!("the container has ended; keeping the {kept}"));
+            let reason = crash.unwrap_or_else(|| "the container has ended".to_owned());
+            self.report(STATE_CHECK, Err(reason.clone())).await?;
+
+            let kept = match found.overrides {
+                Overrides { weight: Some(_), .. } => "; keeping the weight",
+                Overrides { drain: Some(_), .. } => "; keeping the drain",
+                _ => "",
+            };
+            self.log(None, &format!("{reason}{kept}"));
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use serfdom_agent::remote::services::validate;
 
 use super::arbitrary::{self, NODE, container, document};
 use super::container::State;
-use super::inventory::{Inventory, STOP_MAX};
+use super::inventory::{End, Inventory, STOP_MAX};
 use super::label::{LABELS_MAX, SERVICES_MAX};
 use super::parser::{Parsed, parse};
 use super::plan::Plan;
@@ -380,6 +380,38 @@ fn older_container_keeps_a_shared_id() {
 
     let found = planned(&[newer, document("SERVICE_ID=a", ONE)], "10.0.0.1");
     assert!(found.starts_with("shop-v2 a 10.0.0.1:3000, container 'shop-2' is not registered"), "{found}");
+}
+
+#[test]
+fn only_an_exit_with_an_error_that_nobody_has_asked_for_is_a_crash() {
+    for (events, wanted) in [
+        ("die-1", Some(End::Crash(1))),
+        ("die-137 inspect-137", Some(End::Crash(137))),
+        ("kill-1 die-1", Some(End::Crash(1))),
+        ("die-0 inspect-0", None),
+        ("kill-15 die-143 inspect-143", Some(End::Requested)),
+        ("die-143 inspect-143 stop-0", Some(End::Requested)),
+        ("kill-15 die-143 stop-0 start-0 die-2", Some(End::Crash(2))),
+    ] {
+        let mut document = document("SERVICE_NAME=a", ONE);
+        let mut inventory = inventory(std::slice::from_ref(&document));
+        let time = DateTime::from_timestamp(61, 0).expect("in range");
+
+        for (event, number) in events.split(' ').filter_map(|event| event.split_once('-')) {
+            let number: u8 = number.parse().expect("a number");
+            match event {
+                "die" => inventory.record_exit("0", number.into(), time),
+                "kill" => _ = inventory.record_stop("0", Some(number), time),
+                "stop" => _ = inventory.record_stop("0", None, time),
+                _ => {
+                    let status = if event == "start" { "running" } else { "exited" };
+                    document["State"] = json!({"Status": status, "StartedAt": "1970-01-01T00:02:00Z"});
+                    inventory.update("0", Some(container(document.clone())));
+                }
+            }
+        }
+        assert_eq!(Plan::new(&inventory, NODE).ends.get("0").copied(), wanted, "{events}");
+    }
 }
 
 #[test]
