@@ -13,6 +13,7 @@ use crate::store::state::{self, Claimant, DataDir, OnDamage, Options};
 use crate::testing::Directory;
 
 const OWNER_1: &str = include_str!("../../../../../../compatibility/formats/owner-1.txt");
+const OWNER_1_MACHINE: &str = include_str!("../../../../../../compatibility/formats/owner-1-machine.txt");
 
 fn claimant(name: &str, label: &str, keys: &[u8]) -> Claimant {
     let keys = keys.iter().map(|byte| Key::new(&[*byte; 16]).unwrap()).collect();
@@ -45,6 +46,16 @@ fn owner_of_format_1_is_read_and_written() {
     assert_eq!(owner.encode(), OWNER_1);
     assert_eq!(Owner::decode(OWNER_1), Some(owner));
     assert_eq!(Owner::decode(&OWNER_1.replace("1234", "1235")), None);
+}
+
+#[test]
+fn owner_of_format_1_with_birth_and_machine_is_read_and_written() {
+    let mut owner = Owner::new(&claimant("web-2", "prod", &[]), "inode 1234".to_owned());
+    owner.birth = Some(1_767_225_600_123_456_789);
+    owner.machine = Some(0x0123_4567_89ab_cdef);
+
+    assert_eq!(owner.encode(), OWNER_1_MACHINE);
+    assert_eq!(Owner::decode(OWNER_1_MACHINE), Some(owner));
 }
 
 #[test]
