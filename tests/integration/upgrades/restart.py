@@ -173,7 +173,8 @@ def state_survives(program: str) -> None:
         def history() -> list[dict[str, object]]:
             return list(json.loads(agent.command("history -format=json"))["entries"])
 
-        until("the drain", lambda: "disk" in json.dumps(history()))
+        # The history follows the changes a moment later.
+        until("the last changes", lambda: all(text in json.dumps(history()) for text in ["disk", "encryption key", "(2 changes)"]))
         before, entries = state(), history()
         with HTTP.open(f"{consul}/kv/a") as response:
             blocking = f"{consul}/kv/a?index={response.headers['X-Consul-Index']}"
@@ -190,7 +191,9 @@ def state_survives(program: str) -> None:
         assert "cut this member off" in fails(agent, "restart")
 
         assert state() == before
-        assert history()[: len(entries)] == entries and [entry["change"] for entry in history()[len(entries) :]] == ["restarted"]
+        after = history()
+        assert after[: len(entries)] == entries, (entries, after)
+        assert [entry["change"] for entry in after[len(entries) :]] == ["restarted"], after[len(entries) :]
         until("the tags", lambda: json.loads(peer.command("members -name=n1 -format=json"))["members"][0]["tags"],
               {"a": "3", "b": "2"})
         assert "n2" in get("http://127.0.0.1:7381/v1/members")
