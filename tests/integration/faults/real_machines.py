@@ -207,6 +207,38 @@ def clone_neither_announces_nor_removes_its_original(cluster):
 
 
 @case
+def clone_with_an_outdated_key_takes_back_the_registrations(cluster):
+    original = with_database(cluster)
+    clone = cluster.clone(original)
+    cluster.admin.command("keys -rotate")
+    cluster.start([clone])
+
+    expect_agreement(cluster)
+    expect(cluster.machines, database, {original.ip})
+    cluster.reboot([clone])
+    expect_agreement(cluster)
+    expect_to_stay(cluster.admin, database, {original.ip})
+
+
+@case
+def clone_keeps_only_its_own_registrations_when_its_original_returns(cluster):
+    original = with_database(cluster)
+    cache = '{"name": "cache", "port": 6379}'
+    assert original.http("PUT", "/v1/local/services/cache", cache).status // 100 == 2
+    cluster.stop([original])
+
+    clone = cluster.clone(original)
+    cluster.start([clone])
+    assert clone.http("PUT", "/v1/local/services/cache", cache).status // 100 == 2
+    expect([cluster.admin], database, {clone.ip})
+    cluster.start([original])
+
+    expect_agreement(cluster)
+    expect(cluster.machines, database, {original.ip})
+    expect_to_stay(cluster.admin, lambda it: it.dns("cache.service.serf"), {original.ip, clone.ip})
+
+
+@case
 def clone_without_join_addresses_stays_apart(cluster):
     clone = cluster.clone(with_database(cluster))
     cluster.join_lists[clone] = []

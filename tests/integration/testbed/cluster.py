@@ -132,7 +132,6 @@ class Cluster:
         clone = self.add("spot")
         # A temporary file may vanish during the copy.
         shutil.copytree(f"{original.name}/data", f"{clone.name}/data", ignore=shutil.ignore_patterns("*.tmp*", "*.compact"))
-        shutil.copy(f"{original.name}/keyring", clone.name)
 
         # An image keeps the inode and the birth time, by which an agent knows a plain copy.
         owner, lock = Path(clone.name, "data/owner"), Path(clone.name, "data/lock")

@@ -15,7 +15,7 @@ use serfdom::{Key, MetricsObserver, Serf};
 use serfdom_agent_core::core::local::error::NoRoomForDrain;
 use serfdom_agent_core::core::local::task::{RestoredTags, StartingNode};
 use serfdom_agent_core::core::{Core, Parts};
-use serfdom_agent_core::doctor::original::has_running_original;
+use serfdom_agent_core::doctor::original::{has_running_original, watch_for_original};
 use serfdom_agent_core::history::History;
 use serfdom_agent_core::operations::peers;
 use serfdom_agent_core::telemetry;
@@ -230,11 +230,15 @@ impl Starting {
         node_config.survives_bad_disk = true;
         node_config.serf.accepts_calls = true;
         node_config.serf.keys_locked = participant.starts_locked();
+        let former_name = serfdom::internal::former_name(&node_config);
         let (serf, events) = Serf::start_for_agent(node_config).await?;
         let node = ShutdownOnDrop { serf: serf.clone(), runtime: Handle::current() };
         let requests = serf.incoming_requests();
         let local = local.attach(&serf).await;
         history.follow(&serf);
+        if let Some(name) = former_name {
+            tokio::spawn(watch_for_original(serf.clone(), local.node().clone(), name));
+        }
         if serf.has_locked_data_dir() {
             tokio::spawn(history.clone().persist());
         }

@@ -121,7 +121,10 @@ class Faults:
         for original in self._pick("clone the first of", spare=1)[:1]:
             if self.cluster.network.is_cut or not Path(original.name, "data/owner").exists():
                 return
-            self.cluster.start([self.cluster.clone(original)])
+            clone = self.cluster.clone(original)
+            self.cluster.start([clone])
+            # With the key of an old image, they meet only after the join. The next fault might destroy the original.
+            lasting_problems(lambda clone=clone: [] if "is a clone" in clone.log() else [clone.name], 15)
 
     def fill(self) -> None:
         for machine in self._pick("fill the disks of"):

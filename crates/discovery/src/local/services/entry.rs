@@ -22,6 +22,8 @@ pub(super) struct LocalService {
     pub(super) drain_reason: String,
     /// The weight that an operator has set in place of that of the definition.
     pub(super) weight: Option<u16>,
+    /// Whether the registration comes from the data directory, and no client has repeated it since.
+    pub(super) is_restored: bool,
 }
 
 /// An entry with its checks, while it is outside the tables.
@@ -133,8 +135,13 @@ impl Detached {
             // A new service fails until its first results.
             let checks =
                 definition.checks.iter().map(|check| RunningCheck::new(check.clone(), true, now)).collect();
-            let entry =
-                LocalService { definition, is_drained: false, drain_reason: String::new(), weight: None };
+            let entry = LocalService {
+                definition,
+                is_drained: false,
+                drain_reason: String::new(),
+                weight: None,
+                is_restored: false,
+            };
             return Self { entry, checks };
         };
 

@@ -90,6 +90,11 @@ impl Services {
         }
     }
 
+    /// The IDs of the registrations that come from the data directory, and that no client has repeated since.
+    pub fn restored(&self) -> impl Iterator<Item = &str> {
+        self.entries.iter().filter(|entry| entry.is_restored).map(|entry| entry.definition.id())
+    }
+
     /// The name of the service with this ID.
     pub fn name_of(&self, id: &str) -> Option<&str> {
         Some(self.entry(id).ok()?.definition.service.name.as_str())
@@ -310,9 +315,17 @@ impl Services {
             log::warn!(target: "agent", "reports may not reach a check of the registered service '{id}': {error}");
         }
 
-        log::info!(target: "agent", "restored the registered service '{}'", definition.id());
+        let id = definition.id().to_owned();
+        log::info!(target: "agent", "restored the registered service '{id}'");
         self.insert(definition, now);
+        self.set_restored(&id, true);
         Ok(())
+    }
+
+    fn set_restored(&mut self, id: &str, is_restored: bool) {
+        if let Some(entry) = self.entries.get_mut(id) {
+            entry.is_restored = is_restored;
+        }
     }
 
     /// Adds or replaces a service that [`Self::admit`] has accepted.
@@ -328,6 +341,7 @@ impl Services {
             }
             self.insert_and_move_checks(definition, now);
         }
+        self.set_restored(&id, false);
 
         let registered = self.entries.get(&id).filter(|entry| entry.is_registered());
         for index in 0..registered.map_or(0, |entry| entry.definition.checks.len()) {

@@ -157,6 +157,22 @@ impl LocalNode {
         self.request_services(|local, now| Ok(local.deregister(id, Some(Box::new(guard)), now))).await
     }
 
+    /// Removes the services of [`Services::restored`].
+    pub(crate) async fn deregister_restored(&self) {
+        let ids: Vec<String> =
+            self.shared.read(|local| local.services().restored().map(str::to_owned).collect());
+        for id in ids {
+            // A client may register the service while this call waits for its turn.
+            let guard = |services: &Services, id: &str| {
+                let is_restored = services.restored().any(|restored| restored == id);
+                if is_restored { Ok(()) } else { Err(RegistryError::Configured(id.to_owned())) }
+            };
+            let _ = self
+                .request_services(|local, now| Ok(local.deregister(&id, Some(Box::new(guard)), now)))
+                .await;
+        }
+    }
+
     /// Records the report of an application for its `ttl` check with this name, or for all. The error is its note.
     pub(crate) async fn report(
         &self,
