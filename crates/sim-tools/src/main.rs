@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod bootstrap;
+mod broadcast;
 mod coordinates;
 mod discovery;
 mod experiments;
@@ -22,6 +23,7 @@ enum Command {
     Explore(explore::Explore),
     Replay(explore::Replay),
     Spread(experiments::Spread),
+    Broadcast(broadcast::Broadcast),
     Bootstrap(bootstrap::Bootstrap),
     Fleet(fleet::Fleet),
     Partition(experiments::Partition),
@@ -37,6 +39,7 @@ fn main() -> ExitCode {
         Command::Explore(explore) => return explore.run(),
         Command::Replay(replay) => return replay.run(),
         Command::Spread(spread) => spread.run(),
+        Command::Broadcast(broadcast) => broadcast.run(),
         Command::Bootstrap(bootstrap) => bootstrap.run(),
         Command::Fleet(fleet) => fleet.run(),
         Command::Partition(partition) => partition.run(),
