@@ -2,7 +2,7 @@
 //! themselves, because an event and a role have no sender, and a query reaches only the members that it selects.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::OptionFuture;
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,7 @@ impl History {
         loop {
             let time = *next_update.borrow_and_update();
             tokio::select! {
-                Some(()) = OptionFuture::from(time.map(|time| sleep_until(time.into()))) => {}
+                Some(()) = OptionFuture::from(time.map(wait_until)) => {}
                 _ = next_update.changed() => continue,
                 () = serf.closed() => return,
             }
@@ -51,6 +51,13 @@ impl History {
             write_records(&serf, records).await;
             sleep(WRITE_PAUSE).await;
         }
+    }
+}
+
+/// A timer would round a time that is due up to the next millisecond, and the report would miss the datagrams of its action.
+async fn wait_until(time: Instant) {
+    if time > Instant::now() {
+        sleep_until(time.into()).await;
     }
 }
 

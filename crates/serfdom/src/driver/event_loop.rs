@@ -119,12 +119,17 @@ impl<H: EventHandler> EventLoop<H> {
     /// Runs until a request or the handler stops the driver.
     pub(super) async fn run(mut self) {
         loop {
-            self.turn().await;
+            let has_run_requests = self.turn().await;
             if self.must_stop {
                 break;
             }
+
+            // The program may follow its change with another one. If that comes first, both share their datagrams.
+            let now = self.clock.now();
+            let is_round_due =
+                self.deadline.is_some_and(|next| next.reason == Reason::Gossip && next.at <= now);
             // Under a flood of packets this loop never waits, and the program's tasks may share the thread.
-            if self.clock.now().since(self.woke_at) >= LONG_TURN {
+            if now.since(self.woke_at) >= LONG_TURN || (has_run_requests && is_round_due) {
                 yield_to_sockets().await;
             } else {
                 yield_now().await;
@@ -147,10 +152,11 @@ impl<H: EventHandler> EventLoop<H> {
         requests.close().await;
     }
 
-    /// One iteration: waits for input and feeds it to the machine.
-    async fn turn(&mut self) {
+    /// One iteration: waits for input and feeds it to the machine. Returns whether it included requests.
+    async fn turn(&mut self) -> bool {
         let mut pending = Pending { requests: Vec::new(), report: None };
         poll_fn(|cx| self.poll_input(cx, &mut pending)).await;
+        let has_requests = !pending.requests.is_empty();
 
         let now = self.clock.now();
         self.record_wake(now);
@@ -171,10 +177,11 @@ impl<H: EventHandler> EventLoop<H> {
                 is_finished
             });
             if is_finished || self.must_stop {
-                return;
+                break;
             }
             yield_now().await;
         }
+        has_requests
     }
 
     /// Waits until one of the sources has input.
