@@ -262,16 +262,14 @@ fn gossip_round_allocates_little() {
     (10..20).for_each(|i| node.hear(&mut alive(i, 1)));
     node.quiet();
     node.hear(&mut alive(12, 2));
-    let round = |node: &mut Node| {
+    let sent = node.sent;
+    let cost = allocations(|| {
         node.now = node.due.unwrap();
         node.gossip.handle(node.now, Input::Timeout, &mut ());
         node.drain();
-    };
-    round(&mut node);
-    let sent = node.sent;
-    let cost = allocations(|| round(&mut node));
-    assert_eq!(node.sent, sent + 3);
-    assert!(cost <= 3 * ROUND_COST, "{cost} allocations");
+    });
+    assert_eq!(node.sent, sent + 6);
+    assert!(cost <= 6 * ROUND_COST, "{cost} allocations");
 }
 
 #[test]

@@ -38,6 +38,7 @@ pub(crate) struct StateGossip {
     /// The message replaces a queued one with the same subject.
     pub(crate) subject: Option<Name>,
     pub(crate) message: Vec<u8>,
+    pub(crate) origin: Origin,
 }
 
 /// The surroundings of a part. It holds no state of any part.

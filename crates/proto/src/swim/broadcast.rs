@@ -7,8 +7,8 @@ use crate::swim::origin::Origin;
 pub enum Phase {
     /// Messages with urgent transmissions left. Such rounds follow each other closely.
     Urgent,
-    /// Messages without urgent transmissions left. An ordinary tick does not send urgent messages: it would
-    /// replace an urgent round, and the recipients of successive urgent rounds complement each other.
+    /// Messages without urgent transmissions left. An ordinary tick does not send urgent messages, because
+    /// those have recipients of their own.
     Repair,
 }
 
@@ -29,12 +29,46 @@ pub struct Recipient {
     pub piggybacked: bool,
     /// The messages to send. `None` for all.
     pub phase: Option<Phase>,
+    /// Its place in an urgent round. `None` if it only happens to get the datagram.
+    pub(crate) lane: Option<Lane>,
+}
+
+/// The place of a recipient in an urgent round. A message is urgent until it has travelled on each of its lanes, which may
+/// take several rounds if the datagrams are full.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Lane {
+    /// `None` for a member that is probably dead. It gets a copy, which counts for nothing.
+    pub(crate) index: Option<usize>,
+    /// The number of lanes for a message of another node.
+    pub(crate) forwarded: usize,
+    /// The number of lanes for a message that starts at this node. At most [`Lane::MAX`].
+    pub(crate) own: usize,
+    /// Whether a message stays in the queue after its lanes, for its remaining transmissions.
+    pub(crate) has_repairs: bool,
+}
+
+impl Lane {
+    /// A queued message has one bit for each lane.
+    pub(crate) const MAX: usize = 63;
+}
+
+/// The members among which a message is gossiped that HashiCorp's nodes would not pass on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Readers {
+    /// They read the reports of unreachable members and sites.
+    Reports,
+    State,
+    Parts,
+}
+
+impl Readers {
+    pub(crate) const ALL: [Self; 3] = [Self::Reports, Self::State, Self::Parts];
 }
 
 impl Recipient {
     /// A recipient with an unknown address, in a cluster with other members.
     pub const ANY: Self =
-        Self { peer: Origin::UNKNOWN, others: 1, counts: true, piggybacked: false, phase: None };
+        Self { peer: Origin::UNKNOWN, others: 1, counts: true, piggybacked: false, phase: None, lane: None };
 }
 
 /// The size of the queued messages, including the overhead of each message.

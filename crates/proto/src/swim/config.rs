@@ -88,12 +88,12 @@ pub struct Config {
     pub stream_ping_exempt: Vec<Name>,
     /// Exclusive upper limit of the health score (Lifeguard). A probe takes up to this many probe intervals.
     pub awareness_max_multiplier: u32,
-    /// Time between ordinary gossip rounds while messages are queued. Zero disables gossip.
+    /// Time between gossip rounds for the repeats of messages that pings and acks cannot carry. Zero disables gossip.
     pub gossip_interval: Duration,
     /// Minimum time between gossip rounds with new messages, which do not wait for
     /// [`Config::gossip_interval`]. A longer pause collects more messages in each datagram.
     pub gossip_pause: Duration,
-    /// Number of members that each gossip round sends to.
+    /// Number of members to which a node passes on a new message, and to which each round of repeats goes.
     pub gossip_nodes: usize,
     /// How long dead members still get gossip, so that they can refute. They are forgotten afterwards.
     pub gossip_to_the_dead: Duration,

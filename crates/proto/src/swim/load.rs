@@ -80,7 +80,7 @@ impl Load {
     }
 
     /// Whether a missing ack alone is no reason for a suspicion. Each suspicion and its refutation cost all members
-    /// two dozen datagrams.
+    /// several broadcasts.
     pub(crate) fn excuses_silence(&self, config: &Config, now: Instant) -> bool {
         let longest = config.probe_interval.saturating_mul(EXCUSED_INTERVALS);
         self.strained_since.is_some_and(|since| now.since(since) < longest)
@@ -93,7 +93,8 @@ impl Load {
 
     /// How often a message about a member is sent, in place of the `usual` number.
     pub(crate) fn transmissions(&self, config: &Config, usual: u32) -> u32 {
-        if self.is_overloaded() { usual.min(two_rounds(config).max(usual / 2)) } else { usual }
+        let two_rounds = u32::try_from(config.gossip_nodes.max(1).saturating_mul(2)).unwrap_or(u32::MAX);
+        if self.is_overloaded() { usual.min(two_rounds.max(usual / 2)) } else { usual }
     }
 
     /// The time by which the load may delay an exchange with a peer. Zero unless this node is overloaded.
@@ -109,11 +110,6 @@ impl Load {
     pub(crate) fn pause(&self, config: &Config, usual: Duration) -> Duration {
         self.margin().min(config.probe_timeout).max(usual)
     }
-}
-
-/// The transmissions that reach the neighbours in both directions of the ring.
-pub(crate) fn two_rounds(config: &Config) -> u32 {
-    u32::try_from(config.gossip_nodes.max(1).saturating_mul(2)).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]

@@ -99,6 +99,7 @@ pub use time::Instant;
 pub(crate) use time_map::TimeMap;
 
 // The additional interface for the Serf layer.
+pub(crate) use broadcast::Readers;
 pub(crate) use contacts::{
     Callee, ContactReason, Contacts, MemberList, Occupant, Others, Step, Surroundings,
 };
@@ -111,4 +112,3 @@ pub(crate) use machine::EVENTS_KEPT;
 pub(crate) use members::sites::Place;
 pub(crate) use quota::Quota;
 pub(crate) use seeds::ListId;
-pub(crate) use timer::Readers;

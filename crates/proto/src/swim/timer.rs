@@ -29,14 +29,12 @@ pub(crate) enum Timer {
     Verdict(Slot),
     /// The next step of the test of a site, or the next call of a lost one (`reachability/sites.rs`).
     Sites,
-    /// The next round with reports of unreachable members.
-    Reports,
-    /// The next round with changes of the replicated state.
-    StateGossip(Readers),
     Suspicion(Slot),
     /// The end of the pause that a member has announced.
     Pause(Slot),
     GossipTick,
+    /// A round for the repairs that probes have not carried in time.
+    LateRepairs,
     /// The next urgent round, which does not wait for the gossip tick.
     UrgentGossip,
     PushPull,
@@ -69,18 +67,11 @@ impl Timer {
             Self::Relay(_) | Self::Check(_) | Self::Ping(_) => Reason::Ack,
             Self::ProbeRepeat | Self::Inquiry(_) | Self::Observation(_) | Self::Sites => Reason::Ack,
             Self::Suspicion(_) | Self::Verdict(_) | Self::Pause(_) | Self::Claimants => Reason::Suspicion,
-            Self::GossipTick | Self::UrgentGossip | Self::Reports | Self::StateGossip(_) => Reason::Gossip,
+            Self::GossipTick | Self::LateRepairs | Self::UrgentGossip => Reason::Gossip,
             Self::Introduction | Self::Move => Reason::Gossip,
             Self::PushPull | Self::SurgeDigest | Self::SurgePull | Self::Step => Reason::PushPull,
             Self::Stream(_) => Reason::Stream,
             Self::Command(_) | Self::JoinAgain(_) | Self::JoinRetry(_) => Reason::Command,
         }
     }
-}
-
-/// The members among which a change of the replicated state is gossiped. Each group has its own queue and rounds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Readers {
-    OfState,
-    OfParts,
 }

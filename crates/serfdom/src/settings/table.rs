@@ -383,11 +383,11 @@ pub static GROUPS: &[Group] = &[
     ] },
     Group { title: "Spread of messages", rows: &[
         node("gossip.gossip_interval", Time(ms(5), MINUTE, |c| &mut c.gossip.gossip_interval),
-            "time between gossip rounds while messages are queued"),
+            "time between gossip rounds for the repeats that do not fit into probes"),
         node("gossip.gossip_pause", ZeroOrTime(ms(1), MINUTE, |c| &mut c.gossip.gossip_pause),
             "shortest time between rounds with new messages, which do not wait for `gossip_interval`"),
         node("gossip.gossip_nodes", Size(1, 64, |c| &mut c.gossip.gossip_nodes),
-            "members that receive each gossip round"),
+            "members to which a node passes on a new message"),
         node("gossip.retransmit_mult", Factor(1, 1000, |c| &mut c.gossip.retransmit_mult),
             "each message is sent at most this × ⌈log₁₀(members + 1)⌉ times"),
         node("gossip.gossip_to_the_dead_time", ZeroOrTime(ms(1), WEEK, |c| &mut c.gossip.gossip_to_the_dead),

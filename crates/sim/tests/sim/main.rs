@@ -1,5 +1,6 @@
 //! Tests of the simulator, and of clusters in it.
 
+mod broadcasts;
 mod outages;
 mod overload;
 mod readiness;

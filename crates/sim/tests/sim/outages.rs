@@ -198,7 +198,7 @@ fn killed_member_is_detected_soon_after_another_one_is_gone() {
 
 #[test]
 fn two_members_that_are_killed_together_are_detected_soon() {
-    for (nodes, seed) in [3, 4, 5].into_iter().flat_map(|nodes| (0..10).map(move |seed| (nodes, seed))) {
+    for (nodes, seed) in [3, 4, 5].into_iter().flat_map(|nodes| (0..300).map(move |seed| (nodes, seed))) {
         let mut sim = formed(seed, nodes);
         sim.kill(0);
         sim.kill(1);

@@ -877,7 +877,7 @@ impl Node {
         }
         for change in self.cx_mut().take_state_gossip() {
             if !is_name_taken {
-                self.gossip.gossip_state(now, change.readers, change.subject, &change.message);
+                self.gossip.gossip_state(change.readers, change.subject, &change.message, change.origin);
             }
         }
 

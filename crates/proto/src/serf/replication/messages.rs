@@ -12,6 +12,7 @@ use crate::serf::state::limits::WRITER_MAX;
 use crate::serf::state::member_state::Change;
 use crate::serf::trust::Proof;
 use crate::swim::Host;
+use crate::swim::Origin;
 use crate::wire::value::messages;
 use crate::wire::{List, Value};
 
@@ -246,4 +247,11 @@ pub(super) struct Message<'a> {
     pub(super) kind: Kind,
     pub(super) set: Set,
     pub(super) header: Header<'a>,
+}
+
+impl Message<'_> {
+    /// The member that has sent the message.
+    pub(super) fn origin(&self, table: &Table) -> Origin {
+        table.get(self.header.from).map_or(Origin::UNKNOWN, |sender| Origin::at(sender.addr()))
+    }
 }

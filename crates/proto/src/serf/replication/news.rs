@@ -9,16 +9,23 @@ use crate::serf::replication::set::Set;
 use crate::serf::state::entry::Entry;
 use crate::serf::state::member_state::MemberState;
 use crate::serf::trust::Proof;
-use crate::swim::{Name, Readers};
+use crate::swim::{Name, Origin, Readers};
 use crate::wire::List;
 
 /// Gossips an entry that this node has just stored. `previous` is the member state that it has replaced.
-pub(super) fn spread(cx: &mut Context, set: Set, entry: &Entry, previous: Option<&Entry>) {
+pub(super) fn spread(cx: &mut Context, set: Set, entry: &Entry, previous: Option<&Entry>, origin: Origin) {
+    let (subject, message) = encode_news(cx, set, entry, previous);
+    let readers = if matches!(set, Set::Parts | Set::Records) { Readers::Parts } else { Readers::State };
+    cx.gossip_state(StateGossip { readers, subject, message, origin });
+}
+
+/// Returns the subject and the message.
+fn encode_news(cx: &Context, set: Set, entry: &Entry, previous: Option<&Entry>) -> (Option<Name>, Vec<u8>) {
     let room = cx.usual_room();
     if entry.size() < room {
         let message = encode(cx, Kind::Entry, 0, set, &WireEntry::of(entry));
         if message.len() <= room {
-            return gossip(cx, set, Some(subject(set, entry)), message);
+            return (Some(subject(set, entry)), message);
         }
     }
 
@@ -28,16 +35,11 @@ pub(super) fn spread(cx: &mut Context, set: Set, entry: &Entry, previous: Option
         && let Some(step) = previous.map(|previous| encode_step(cx, set, entry, previous))
         && step.len() <= room
     {
-        return gossip(cx, set, None, step);
+        return (None, step);
     }
 
     let notice = encode(cx, Kind::Notice, 0, set, &Notice { key: entry.key.as_bytes(), stamp: entry.stamp });
-    gossip(cx, set, Some(subject(set, entry)), notice);
-}
-
-fn gossip(cx: &mut Context, set: Set, subject: Option<Name>, message: Vec<u8>) {
-    let readers = if matches!(set, Set::Parts | Set::Records) { Readers::OfParts } else { Readers::OfState };
-    cx.gossip_state(StateGossip { readers, subject, message });
+    (Some(subject(set, entry)), notice)
 }
 
 fn encode_step(cx: &Context, set: Set, entry: &Entry, previous: &Entry) -> Vec<u8> {

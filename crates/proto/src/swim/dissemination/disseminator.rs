@@ -1,13 +1,15 @@
 //! Gossip rounds, and broadcasts that are piggybacked on pings and acks.
 
 use alloc::vec::{IntoIter, Vec};
+use core::array;
 
-use crate::swim::broadcast::{Phase, Recipient};
+use crate::swim::broadcast::{Backlog, Lane, Phase, Readers, Recipient};
 use crate::swim::command::CommandId;
 use crate::swim::cx::Cx;
 use crate::swim::dissemination::fair_share::FairScheduler;
 use crate::swim::dissemination::pacing::Pacer;
-use crate::swim::dissemination::queue::{TransmitQueue, retransmit_limit};
+use crate::swim::dissemination::queue::{Order, TransmitQueue, retransmit_limit, urgent_transmissions};
+use crate::swim::dissemination::route::{Route, Standing};
 use crate::swim::env::Env;
 use crate::swim::identity::{Address, Name, Peer};
 use crate::swim::link::codecs::Encoding;
@@ -18,35 +20,61 @@ use crate::swim::members::table::RingDirection;
 use crate::swim::members::view::View;
 use crate::swim::message::Broadcast;
 use crate::swim::origin::Origin;
+use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
 
 /// Overhead of a message of the layer above, in bytes. It has a type byte.
 const USER_OVERHEAD: usize = PART_OVERHEAD + 1;
-/// The index of the membership changes in the fair share. The layer above has the next one.
+/// The indexes in the fair share. The groups of [`Readers`] follow.
 const CHANGES: usize = 0;
+const USER: usize = 1;
+const QUEUES: usize = 2 + Readers::ALL.len();
+/// Most queued messages for one group of readers. Each user of these queues repairs losses in another way.
+const SELECTIVE_MAX: usize = 1024;
+/// Probes carry the repairs if they are at most this many gossip intervals apart.
+const PROBE_TICKS_MAX: u32 = 10;
+/// For this many probe intervals after a lost ping or ack, the rings alone are not trusted.
+const LOSS_INTERVALS: u32 = 10;
 
-/// Queues membership changes, and fills datagrams with them and with the broadcasts of the layer above.
+/// Queues the broadcasts of the gossip layer, and fills datagrams with them and with those of the layer above.
 #[derive(Debug)]
 pub(crate) struct Disseminator {
+    /// The membership changes.
     queue: TransmitQueue,
-    fair_share: FairScheduler<2>,
+    /// The messages that only some members read, for each of the [`Readers`]. They have no repair phase.
+    selective: [TransmitQueue; Readers::ALL.len()],
+    fair_share: FairScheduler<QUEUES>,
     pacer: Pacer,
-    /// The side of the ring whose neighbour gets the next urgent round.
-    next_neighbour: RingDirection,
     /// Position of the next gossip recipient in the walk through the members.
     cursor: usize,
+    /// When the last lost datagram no longer counts.
+    lossy_until: Instant,
     /// The datagram that was assembled last.
     parts: Parts,
+}
+
+/// What the other parts know about a member that is present.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    Reachable,
+    Unreachable,
+    /// Its whole site does not answer.
+    LostSite,
 }
 
 /// A gossip round in progress.
 #[derive(Debug)]
 pub(crate) struct Round {
     phase: Phase,
-    /// The messages to send. `None` for all.
-    selection: Option<Phase>,
-    targets: IntoIter<Slot>,
+    targets: IntoIter<Target>,
     packets_sent_before: u64,
+}
+
+/// A recipient of a round. It gets one datagram, for which each queue has its own terms, or none.
+#[derive(Debug)]
+struct Target {
+    slot: Slot,
+    terms: [Option<Recipient>; QUEUES],
 }
 
 /// One datagram of a gossip round. It has no parts if all queued messages came from its recipient.
@@ -61,11 +89,23 @@ impl Disseminator {
     pub(crate) fn new(env: &mut Env) -> Self {
         Self {
             queue: TransmitQueue::default(),
+            selective: Readers::ALL.map(|readers| match readers {
+                Readers::Reports => TransmitQueue::new(Order::NewestFirst),
+                Readers::State | Readers::Parts => TransmitQueue::new(Order::OldestFirst),
+            }),
             fair_share: FairScheduler::default(),
             pacer: Pacer::default(),
-            next_neighbour: RingDirection::Backwards,
             cursor: env.rng.next_u32() as usize,
+            lossy_until: Instant::ZERO,
             parts: Parts::default(),
+        }
+    }
+
+    /// Records that a live member has answered a probe only at the second attempt.
+    pub(crate) fn record_loss(&mut self, env: &Env) {
+        // Overloaded nodes drop datagrams too, and more gossip would add to their load.
+        if !env.load.is_strained() {
+            self.lossy_until = env.now() + env.config().probe_interval.saturating_mul(LOSS_INTERVALS);
         }
     }
 
@@ -98,15 +138,46 @@ impl Disseminator {
         }
     }
 
+    /// Keeps the next message about a node from replacing one that has not been passed on yet.
+    pub(crate) fn keep_urgent(&mut self, subject: &Name) {
+        self.queue.detach(subject);
+    }
+
     /// Drops the message about a node.
     pub(crate) fn withdraw(&mut self, subject: &Name) {
         self.queue.withdraw(subject, None);
     }
 
+    /// Queues a message for a group of readers, in place of the one with its subject. Drops it if it fits into no
+    /// datagram, or if the queue is full.
+    pub(crate) fn enqueue_for(
+        &mut self,
+        env: &mut Env,
+        link: &Link,
+        readers: Readers,
+        subject: Option<Name>,
+        message: &[u8],
+        origin: Origin,
+    ) {
+        let queue = &mut self.selective[readers as usize];
+        if message.len() > link.broadcast_max(env.config()) {
+            env.stats.oversized += 1;
+        } else if queue.len() < SELECTIVE_MAX {
+            queue.push(message, subject, origin, None);
+        }
+    }
+
+    /// Drops the report about a node.
+    pub(crate) fn withdraw_report(&mut self, subject: &Name) {
+        self.selective[Readers::Reports as usize].withdraw(subject, None);
+    }
+
     /// Drops the messages that no longer fit into a datagram. They would never be sent.
     pub(crate) fn drop_oversized(&mut self, env: &mut Env, link: &Link) {
-        let dropped = self.queue.drop_longer(link.broadcast_max(env.config()));
-        env.stats.oversized += dropped as u64;
+        let max = link.broadcast_max(env.config());
+        for queue in self.selective.iter_mut().chain([&mut self.queue]) {
+            env.stats.oversized += queue.drop_longer(max) as u64;
+        }
     }
 
     /// Ends the urgent phase of all messages, except for the one about the local node.
@@ -119,23 +190,38 @@ impl Disseminator {
         self.queue.finished()
     }
 
-    /// Sets the timers of the gossip rounds, or cancels them. Returns true if rounds are running.
-    pub(crate) fn schedule(&self, env: &mut Env, cx: &Cx<'_>, view: &View) -> bool {
-        if !self.has_broadcasts(cx) || !can_gossip(env, view) {
-            env.timers.cancel(Timer::GossipTick);
-            env.timers.cancel(Timer::UrgentGossip);
+    /// Sets the timers of the gossip rounds, or cancels them. Returns true if messages for all members are being sent.
+    pub(crate) fn schedule(&mut self, env: &mut Env, cx: &Cx<'_>, view: &View) -> bool {
+        if !self.has_any_messages(cx) || !can_gossip(env, view) {
+            self.selective.iter_mut().for_each(|queue| _ = queue.prune(0));
+            for timer in [Timer::GossipTick, Timer::LateRepairs, Timer::UrgentGossip] {
+                env.timers.cancel(timer);
+            }
             return false;
         }
 
-        env.set_tick(Timer::GossipTick, env.load.pause(env.config(), env.config().gossip_interval));
+        let has_broadcasts = self.has_broadcasts(cx);
+        if has_broadcasts && (self.repairs_fill_a_datagram(env, cx) || !probes_carry_repairs(env, view)) {
+            env.set_tick(Timer::GossipTick, env.load.pause(env.config(), env.config().gossip_interval));
+        } else {
+            env.timers.cancel(Timer::GossipTick);
+        }
+
+        // Probes may find no recipient for a message, such as when only its origin answers.
+        if !has_broadcasts || !probes_carry_repairs(env, view) {
+            env.timers.cancel(Timer::LateRepairs);
+        } else if env.timers.get(&Timer::LateRepairs).is_none() {
+            let wait = env.config().probe_interval.saturating_mul(transmissions(env, view));
+            env.set_timer(Timer::LateRepairs, wait);
+        }
+
         self.schedule_urgent_round(env, cx);
-        true
+        has_broadcasts
     }
 
     /// Schedules the next urgent round if a message has urgent transmissions left.
     fn schedule_urgent_round(&self, env: &mut Env, cx: &Cx<'_>) {
-        let changes = self.queue.backlog(PART_OVERHEAD);
-        let urgent = changes.and(cx.delegate.backlog(PART_OVERHEAD)).urgent;
+        let urgent = self.urgent_size(cx);
         if urgent == 0 {
             return env.timers.cancel(Timer::UrgentGossip);
         }
@@ -144,7 +230,7 @@ impl Disseminator {
         // until the next push/pull.
         let config = env.config();
         let pause = env.load.pause(config, config.gossip_pause);
-        let due = if changes.urgent == 0 && urgent < config.packet_size {
+        let due = if self.urgent_changes_size() == 0 && urgent < config.packet_size {
             self.pacer.next_round_with_credit(pause)
         } else {
             self.pacer.next_round(pause)
@@ -156,48 +242,113 @@ impl Disseminator {
         }
     }
 
-    /// Begins a gossip round: chooses a few members that get the queued messages. `is_lost` is true for the members of lost sites.
+    /// Begins a gossip round: chooses the members that get the queued messages.
     pub(crate) fn begin_round(
         &mut self,
         env: &Env,
         cx: &Cx<'_>,
         view: &View,
         phase: Phase,
-        is_lost: impl Fn(Slot) -> bool,
+        reach: &dyn Fn(Slot) -> Reach,
     ) -> Round {
         let mut targets = Vec::new();
-        if phase == Phase::Urgent {
-            // Each node also sends new messages to a neighbour in the ring. Random recipients alone miss a
-            // few members.
-            targets = view.members().next_neighbours(view.me(), self.next_neighbour, |slot| !is_lost(slot));
-            if targets.is_empty() {
-                targets.extend(view.members().neighbours(view.me(), self.next_neighbour).next());
+        match phase {
+            Phase::Urgent => {
+                // All routes walk from the same position, so the queues share their datagrams where they can.
+                let cursor = self.cursor;
+                self.route_broadcasts(env, cx, view, reach, &mut targets);
+                for readers in Readers::ALL {
+                    if !self.selective[readers as usize].is_empty() {
+                        self.cursor = cursor;
+                        self.route_selective(env, cx, view, readers, reach, &mut targets);
+                    }
+                }
             }
-            self.next_neighbour = match self.next_neighbour {
-                RingDirection::Forwards => RingDirection::Backwards,
-                RingDirection::Backwards => RingDirection::Forwards,
+            Phase::Repair => {
+                let fits = |slot, member: &Member| gets_gossip(env, member) && reach(slot) != Reach::LostSite;
+                for slot in view.members().walk(view.me(), &mut self.cursor, env.config().gossip_nodes, &fits)
+                {
+                    add_target(&mut targets, view, slot, &[CHANGES, USER], Some(Phase::Repair), None);
+                }
+            }
+        }
+        Round { phase, targets: targets.into_iter(), packets_sent_before: env.stats.packets_sent }
+    }
+
+    /// Adds the recipients of the urgent messages for all members.
+    fn route_broadcasts(
+        &mut self,
+        env: &Env,
+        cx: &Cx<'_>,
+        view: &View,
+        reach: &dyn Fn(Slot) -> Reach,
+        targets: &mut Vec<Target>,
+    ) {
+        if self.backlog(cx, PART_OVERHEAD).urgent == 0 {
+            return;
+        }
+
+        let route = self.route(env, view, &|slot, member| match reach(slot) {
+            _ if !gets_gossip(env, member) => Standing::Excluded,
+            Reach::LostSite => Standing::Excluded,
+            Reach::Reachable if member.state == State::Dead => Standing::Doubtful,
+            Reach::Unreachable => Standing::Doubtful,
+            Reach::Reachable if cx.delegate.reads_state(member) => Standing::Quick,
+            Reach::Reachable => Standing::Slow,
+        });
+        // The messages of a node that is cut off must end their urgent phase too, so all of its copies count.
+        if route.lanes.is_empty() {
+            let neighbour = view.members().neighbours(view.me(), RingDirection::Forwards).next();
+            for slot in route.passed_over.into_iter().chain(neighbour) {
+                add_target(targets, view, slot, &[CHANGES, USER], Some(Phase::Urgent), None);
+            }
+            return;
+        }
+
+        // Under load the ticks cannot send all repairs, so these also fill the rest of the datagrams to the successors.
+        let has_many_repairs = self.repairs_fill_a_datagram(env, cx);
+        for (slot, lane) in route.recipients(true) {
+            let is_successor = lane.index.is_some_and(|index| index < lane.forwarded);
+            let phase = if has_many_repairs && is_successor { None } else { Some(Phase::Urgent) };
+            add_target(targets, view, slot, &[CHANGES, USER], phase, Some(lane));
+        }
+    }
+
+    /// Adds the recipients of the messages for a group of readers. Drops the messages if there are none.
+    fn route_selective(
+        &mut self,
+        env: &Env,
+        cx: &Cx<'_>,
+        view: &View,
+        readers: Readers,
+        reach: &dyn Fn(Slot) -> Reach,
+        targets: &mut Vec<Target>,
+    ) {
+        let route = self.route(env, view, &|slot, member| {
+            let reads = match readers {
+                Readers::Reports => cx.detects_unreachable(member),
+                Readers::State => cx.delegate.reads_state(member),
+                Readers::Parts => cx.delegate.reads_parts(member),
             };
+            let is_recipient = reads && !member.state.is_gone() && reach(slot) == Reach::Reachable;
+            if is_recipient { Standing::Quick } else { Standing::Excluded }
+        });
+
+        if route.lanes.is_empty() {
+            self.selective[readers as usize].prune(0);
         }
-
-        let wanted = env.config().gossip_nodes.saturating_sub(targets.len());
-        let is_eligible = |slot: Slot, member: &Member| {
-            !targets.contains(&slot) && gets_gossip(env, member) && !is_lost(slot)
-        };
-        let others = view.members().walk(view.me(), &mut self.cursor, wanted, &is_eligible);
-        targets.extend(others);
-
-        // Under load the ordinary ticks cannot send all repairs, so these also fill the rest of urgent
-        // datagrams.
-        let backlog = self.queue.backlog(PART_OVERHEAD).and(cx.delegate.backlog(PART_OVERHEAD));
-        let repairs = backlog.in_phase(Some(Phase::Repair)).bytes;
-        let sends_all = phase == Phase::Urgent && repairs > env.config().packet_size;
-
-        Round {
-            phase,
-            selection: if sends_all { None } else { Some(phase) },
-            targets: targets.into_iter(),
-            packets_sent_before: env.stats.packets_sent,
+        for (slot, lane) in route.recipients(false) {
+            add_target(targets, view, slot, &[USER + 1 + readers as usize], Some(Phase::Urgent), Some(lane));
         }
+    }
+
+    fn route(&mut self, env: &Env, view: &View, standing: &dyn Fn(Slot, &Member) -> Standing) -> Route {
+        let width = urgent_transmissions(transmissions(env, view)) as usize;
+        let mut route = Route::new(view, env.config().gossip_nodes, width, &mut self.cursor, standing);
+        if env.now() < self.lossy_until {
+            route.forwarded = route.lanes.len();
+        }
+        route
     }
 
     /// Assembles the datagram for the next member of a round. Returns `None` if no member or no message is
@@ -210,27 +361,33 @@ impl Disseminator {
         link: &Link,
         round: &mut Round,
     ) -> Option<GossipDatagram<'_>> {
-        let target = round.targets.next()?;
-        if !self.has_broadcasts(cx) {
+        let Target { slot, terms } = round.targets.next()?;
+        if !self.has_any_messages(cx) || (round.phase == Phase::Urgent && self.urgent_size(cx) == 0) {
             return None;
         }
 
-        let member = &view.members()[target];
+        let member = &view.members()[slot];
         let encoding = Encoding::for_gossip(env.config(), member);
-        let next = self.queue.backlog(PART_OVERHEAD).and(cx.delegate.backlog(USER_OVERHEAD)).next;
+        let waiting = self.waiting(cx, &terms);
+        let next = waiting.into_iter().fold(Backlog::default(), Backlog::and).next;
         let room = usual_room(env.config(), link.gossip_room(env.config(), encoding), next);
-        let recipient = Recipient { phase: round.selection, ..recipient(view, &member.addr, Some(target)) };
 
         self.parts.clear();
-        self.add_broadcasts(cx, recipient, room, transmissions(env, view));
+        self.add_broadcasts(cx, &terms, waiting, room, transmissions(env, view));
         Some(GossipDatagram { to: member.peer(), parts: &self.parts, encoding })
     }
 
     /// Ends a round after its datagrams have been sent.
-    pub(crate) fn end_round(&mut self, env: &Env, round: Round) {
-        if round.phase == Phase::Urgent {
-            let datagrams = env.stats.packets_sent - round.packets_sent_before;
-            self.pacer.record_round(env.now(), datagrams, env.config().gossip_interval);
+    pub(crate) fn end_round(&mut self, env: &Env, cx: &Cx<'_>, round: Round) {
+        if round.phase == Phase::Repair {
+            return;
+        }
+
+        let datagrams = env.stats.packets_sent - round.packets_sent_before;
+        if datagrams > 0 {
+            self.pacer.record_round(env.now(), datagrams);
+        } else if self.urgent_size(cx) > 0 {
+            self.pacer.postpone(env.now(), env.config().gossip_interval);
         }
     }
 
@@ -252,36 +409,104 @@ impl Disseminator {
         let member = view.members().find_peer(to);
         let recipient = Recipient { piggybacked: true, counts: true, ..recipient(view, &to.addr, member) };
         let room = usual_room(env.config(), link.piggyback_room(env.config(), &self.parts), 0);
-        self.add_broadcasts(cx, recipient, room, transmissions(env, view));
+
+        let mut terms = [None; QUEUES];
+        terms[CHANGES..=USER].fill(Some(recipient));
+        let waiting = self.waiting(cx, &terms);
+        self.add_broadcasts(cx, &terms, waiting, room, transmissions(env, view));
         &self.parts
     }
 
+    /// Whether messages for all members are queued.
     fn has_broadcasts(&self, cx: &Cx<'_>) -> bool {
         !self.queue.is_empty() || cx.delegate.has_broadcasts()
     }
 
-    /// Adds broadcasts of the gossip layer and of the layer above to the datagram, up to `limit` bytes.
-    fn add_broadcasts(&mut self, cx: &mut Cx<'_>, to: Recipient, limit: usize, transmissions: u32) {
-        let changes = self.queue.backlog(PART_OVERHEAD).in_phase(to.phase);
-        let user = cx.delegate.backlog(USER_OVERHEAD).in_phase(to.phase);
+    fn has_any_messages(&self, cx: &Cx<'_>) -> bool {
+        self.has_broadcasts(cx) || self.selective.iter().any(|queue| !queue.is_empty())
+    }
 
-        self.fair_share.divide(limit, [changes, user], |queue, room| {
-            if queue == CHANGES {
-                return self
-                    .queue
-                    .take(to, PART_OVERHEAD, room, transmissions, |message| self.parts.push(message));
-            }
+    /// The size of the messages for all members.
+    fn backlog(&self, cx: &Cx<'_>, overhead: usize) -> Backlog {
+        self.queue.backlog(overhead).and(cx.delegate.backlog(overhead))
+    }
 
-            let mut used = 0;
-            if room > USER_OVERHEAD {
-                cx.delegate.broadcasts(to, USER_OVERHEAD, room, &mut |message| {
-                    used += USER_OVERHEAD + message.len();
-                    self.parts.push_user(message);
-                });
+    /// The bytes of the urgent messages in all queues.
+    fn urgent_size(&self, cx: &Cx<'_>) -> usize {
+        let selective = self.selective.iter().map(|queue| queue.backlog(PART_OVERHEAD));
+        selective.fold(self.backlog(cx, PART_OVERHEAD), Backlog::and).urgent
+    }
+
+    fn repairs_fill_a_datagram(&self, env: &Env, cx: &Cx<'_>) -> bool {
+        self.backlog(cx, PART_OVERHEAD).in_phase(Some(Phase::Repair)).bytes > env.config().packet_size
+    }
+
+    /// What each queue could send on these terms.
+    fn waiting(&self, cx: &Cx<'_>, terms: &[Option<Recipient>; QUEUES]) -> [Backlog; QUEUES] {
+        array::from_fn(|queue| match (terms[queue], queue) {
+            (None, _) => Backlog::default(),
+            (Some(to), CHANGES) => self.queue.backlog(PART_OVERHEAD).in_phase(to.phase),
+            (Some(to), USER) => cx.delegate.backlog(USER_OVERHEAD).in_phase(to.phase),
+            (Some(_), _) => self.selective[queue - USER - 1].backlog(PART_OVERHEAD),
+        })
+    }
+
+    /// Adds the messages of all queues that have terms to the datagram, up to `limit` bytes.
+    fn add_broadcasts(
+        &mut self,
+        cx: &mut Cx<'_>,
+        terms: &[Option<Recipient>; QUEUES],
+        waiting: [Backlog; QUEUES],
+        limit: usize,
+        transmissions: u32,
+    ) {
+        self.fair_share.divide(limit, waiting, |queue, room| {
+            let Some(to) = terms[queue] else { return 0 };
+            let size_before = self.parts.size();
+            let put = |message: &[u8]| self.parts.push(message);
+
+            match queue {
+                CHANGES => _ = self.queue.take(to, PART_OVERHEAD, room, transmissions, put),
+                USER if room <= USER_OVERHEAD => {}
+                USER => {
+                    cx.delegate
+                        .broadcasts(to, USER_OVERHEAD, room, &mut |message| self.parts.push_user(message));
+                }
+                _ => _ = self.selective[queue - USER - 1].take(to, PART_OVERHEAD, room, transmissions, put),
             }
-            used
+            self.parts.size() - size_before
         });
     }
+}
+
+/// Lets a member get the messages of these queues. A member that is a target already gets them in the same datagram.
+fn add_target(
+    targets: &mut Vec<Target>,
+    view: &View,
+    slot: Slot,
+    queues: &[usize],
+    phase: Option<Phase>,
+    lane: Option<Lane>,
+) {
+    let position = targets.iter().position(|target| target.slot == slot).unwrap_or_else(|| {
+        targets.push(Target { slot, terms: [None; QUEUES] });
+        targets.len() - 1
+    });
+
+    let to = Recipient { phase, lane, ..recipient(view, &view.members()[slot].addr, Some(slot)) };
+    for queue in queues {
+        targets[position].terms[*queue] = Some(to);
+    }
+}
+
+/// Whether pings and acks leave often enough to carry the repairs.
+fn probes_carry_repairs(env: &Env, view: &View) -> bool {
+    let config = env.config();
+    let longest = config.gossip_interval.saturating_mul(PROBE_TICKS_MAX);
+    !config.probe_interval.is_zero()
+        && config.probe_interval <= longest
+        && view.has_peers()
+        && !view.has_left()
 }
 
 /// How often each message is sent.
@@ -296,7 +521,7 @@ fn recipient(view: &View, addr: &Address, member: Option<Slot>) -> Recipient {
     let is_peer = member.is_some_and(|slot| slot != view.me() && is_present(slot));
     let others = view.members().present() - usize::from(is_present(view.me())) - usize::from(is_peer);
     let counts = others == 0 || member.is_none_or(is_present);
-    Recipient { peer: Origin::at(addr), others, counts, piggybacked: false, phase: None }
+    Recipient { peer: Origin::at(addr), others, counts, piggybacked: false, phase: None, lane: None }
 }
 
 /// Whether gossip is enabled and has a recipient.
@@ -332,14 +557,15 @@ mod tests {
     }
 
     #[test]
-    fn round_sends_a_change_to_three_different_members() {
+    fn round_sends_an_own_change_to_six_different_members() {
         let mut env = env();
         let view = view(&mut env, 10);
         let link = Link::new(&mut env);
         let mut disseminator = Disseminator::new(&mut env);
         disseminator.enqueue(&mut env, &link, news(20), None);
 
-        let mut round = disseminator.begin_round(&env, &cx(&mut ()), &view, Phase::Urgent, |_| false);
+        let mut round =
+            disseminator.begin_round(&env, &cx(&mut ()), &view, Phase::Urgent, &|_| Reach::Reachable);
         let mut recipients = BTreeSet::new();
         while let Some(datagram) =
             disseminator.next_datagram(&env, &mut cx(&mut ()), &view, &link, &mut round)
@@ -348,7 +574,7 @@ mod tests {
             recipients.insert(datagram.to.addr);
         }
 
-        assert_eq!(recipients.len(), 3);
+        assert_eq!(recipients.len(), 6);
     }
 
     #[test]

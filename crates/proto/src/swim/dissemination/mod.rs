@@ -1,10 +1,15 @@
 //! Dissemination of broadcasts.
 //!
-//! [`disseminator::Disseminator`] owns the queue of membership changes, the fair share between this queue and
-//! the layer above, and the pacing of gossip rounds.
+//! A node sends a new message at once to its successor on each of three [rings](route). So every member has exactly three
+//! senders, whatever the size of the cluster. The remaining transmissions of the message repair losses. They ride on pings
+//! and acks, and get datagrams of their own only when they fill them. A node that has noticed lost datagrams, or one of
+//! HashiCorp's agents among its successors, sends most transmissions at once instead. So does the first sender of a message.
+//!
+//! [`disseminator::Disseminator`] owns the queues of the gossip layer, the fair share between these and the layer above,
+//! and the pacing of gossip rounds.
 
 pub(super) mod disseminator;
 pub(super) mod fair_share;
 mod pacing;
 pub(super) mod queue;
-pub(super) mod selective;
+pub(super) mod route;

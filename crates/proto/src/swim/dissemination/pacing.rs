@@ -13,14 +13,14 @@ use crate::swim::time::Instant;
 const PARTIAL_PER_SECOND: u32 = 120;
 /// The most credit that accumulates while idle, as time at [`PARTIAL_PER_SECOND`]: 60 datagrams.
 const CREDIT: Duration = Duration::from_millis(500);
-/// Shortest time between two rounds without credit. Rounds of three datagrams then send at most 500 per
-/// second.
-const ROUND_PAUSE: Duration = Duration::from_millis(6);
+/// The pause after a round without credit, for each of its datagrams. So a node sends at most 500 per second.
+const DATAGRAM_PAUSE: Duration = Duration::from_millis(2);
 
 /// Decides when urgent gossip rounds start.
 #[derive(Debug, Default)]
 pub(super) struct Pacer {
     last_round: Option<Instant>,
+    last_datagrams: u32,
     /// When the datagrams sent so far are paid for, at [`PARTIAL_PER_SECOND`].
     paid_at: Instant,
 }
@@ -35,20 +35,21 @@ impl Pacer {
     /// Returns when the next round may start if it may also run without credit.
     pub(super) fn next_round(&self, pause: Duration) -> Instant {
         let Some(last) = self.last_round else { return Instant::ZERO };
-        let without_credit = last + ROUND_PAUSE.max(pause);
+        let without_credit = last + DATAGRAM_PAUSE.saturating_mul(self.last_datagrams).max(pause);
         self.next_round_with_credit(pause).min(without_credit)
     }
 
-    /// Records a round that sent this many datagrams. If there were none, no member can receive the urgent
-    /// messages now. The next round then waits for `tick`, the time between ordinary rounds.
-    pub(super) fn record_round(&mut self, now: Instant, datagrams: u64, tick: Duration) {
+    /// Records that no member can receive the urgent messages now. The next round waits for `tick`.
+    pub(super) fn postpone(&mut self, now: Instant, tick: Duration) {
         self.last_round = Some(now);
-        if datagrams == 0 {
-            self.paid_at = now + CREDIT + tick;
-            return;
-        }
+        self.paid_at = now + CREDIT + tick;
+    }
 
+    /// Records a round that sent this many datagrams.
+    pub(super) fn record_round(&mut self, now: Instant, datagrams: u64) {
         let datagrams = u32::try_from(datagrams).unwrap_or(u32::MAX);
+        (self.last_round, self.last_datagrams) = (Some(now), datagrams);
+
         let cost = Duration::from_secs(1).saturating_mul(datagrams) / PARTIAL_PER_SECOND;
         // Rounds without credit add no further debt, which would delay the last messages of a burst.
         self.paid_at = (self.paid_at.max(now) + cost).min(now + CREDIT + cost);
@@ -63,14 +64,13 @@ mod tests {
     fn round_waits_longer_when_the_credit_is_used_up() {
         let now = Instant::ZERO + Duration::from_secs(10);
         let pause = Duration::from_millis(3);
-        let tick = Duration::from_millis(200);
         let mut pacer = Pacer::default();
 
-        pacer.record_round(now, 60, tick);
+        pacer.record_round(now, 60);
         assert_eq!(pacer.next_round_with_credit(pause), now + pause);
 
-        pacer.record_round(now, 3, tick);
+        pacer.record_round(now, 3);
         assert_eq!(pacer.next_round_with_credit(pause), now + Duration::from_millis(25));
-        assert_eq!(pacer.next_round(pause), now + ROUND_PAUSE);
+        assert_eq!(pacer.next_round(pause), now + 3 * DATAGRAM_PAUSE);
     }
 }

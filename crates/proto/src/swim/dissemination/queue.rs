@@ -1,8 +1,8 @@
 //! The broadcast queue: each message is sent a limited number of times. The gossip layer uses it, and so does
 //! the layer above for its own messages.
 //!
-//! A new message is urgent: [`urgent_transmissions`] of its transmissions follow each other closely. Ordinary
-//! gossip ticks send the rest. They repair losses and reach peers that paused for a moment.
+//! A new message is urgent until it has travelled on each of its [lanes](Lane), or until other recipients have got
+//! [`urgent_transmissions`] of it. The remaining transmissions repair losses.
 //!
 //! A message is not sent back to the peer it came from, nor piggybacked twice in a row to the same peer.
 //! Skipped sends do not count as transmissions. If no other peer is left, the message is finished.
@@ -19,7 +19,7 @@ use core::ops::Bound;
 use slab::Slab;
 use zeroize::Zeroizing;
 
-use crate::swim::broadcast::{Backlog, Phase, Recipient};
+use crate::swim::broadcast::{Backlog, Lane, Phase, Recipient};
 use crate::swim::command::CommandId;
 use crate::swim::identity::Name;
 use crate::swim::origin::Origin;
@@ -40,8 +40,8 @@ pub enum Order {
 /// The position of a message in the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// The number of transmissions; 0 for urgent messages with [`Order::OldestFirst`]. [`REPAIR`] is added
-    /// after the urgent phase.
+    /// The number of transmissions; 0 for urgent messages with [`Order::OldestFirst`], and for those that have begun
+    /// their lanes. [`REPAIR`] is added after the urgent phase.
     tier: u32,
     age: u64,
     /// The index of the message in [`TransmitQueue::entries`].
@@ -69,6 +69,10 @@ struct Entry {
     sent: u32,
     /// Whether urgent transmissions are left.
     is_urgent: bool,
+    /// One bit for each lane on which it has travelled.
+    done_lanes: u64,
+    /// Whether a newer message has taken its subject. It needs no repairs then.
+    is_detached: bool,
     subject: Option<Name>,
     waiter: Option<CommandId>,
     /// The peer that the message came from.
@@ -85,10 +89,21 @@ impl Entry {
 
     /// Whether the message is skipped for this recipient, because another peer can take it.
     fn is_skipped(&self, to: &Recipient) -> bool {
+        if let Some(lane) = to.lane.filter(|_| self.is_urgent) {
+            let open = self.open_lanes(lane);
+            return lane.index.is_some_and(|index| open != 0 && open & (1 << index) == 0);
+        }
+
         // The origin does not need the message either.
         let others = to.others.saturating_sub(usize::from(self.origin != Origin::UNKNOWN));
         let just_sent = to.peer != Origin::UNKNOWN && self.piggybacked_to == to.peer && others > 0;
         just_sent || (self.came_from(to) && to.others > 0)
+    }
+
+    /// One bit for each lane on which it has yet to travel. There may be none if the number of lanes has just fallen.
+    fn open_lanes(&self, lane: Lane) -> u64 {
+        let count = if self.origin == Origin::UNKNOWN { lane.own } else { lane.forwarded };
+        ((1 << count) - 1) & !self.done_lanes
     }
 }
 
@@ -96,7 +111,7 @@ impl Entry {
 #[derive(Debug, Clone, Copy)]
 struct Selected {
     index: u32,
-    /// False if the message came from the recipient and no other peer is left. It is then finished unsent.
+    /// False if the message came from the recipient, which has the lane or is the only peer.
     is_sent: bool,
 }
 
@@ -183,6 +198,8 @@ impl TransmitQueue {
             bytes: Zeroizing::new(bytes.into()),
             sent: 0,
             is_urgent: true,
+            done_lanes: 0,
+            is_detached: false,
             subject,
             waiter,
             origin: from,
@@ -197,6 +214,16 @@ impl TransmitQueue {
             self.finish(index);
         }
         self.finished.extend(waiter);
+    }
+
+    /// Lets the message of a subject complete its lanes, although the next message of that subject would replace it.
+    pub(crate) fn detach(&mut self, subject: &Name) {
+        if let Some(&index) = self.by_subject.get(subject)
+            && let entry @ Entry { is_urgent: true, .. } = &mut self.entries[index as usize]
+        {
+            (entry.subject, entry.is_detached) = (None, true);
+            self.by_subject.remove(subject);
+        }
     }
 
     /// Passes the messages for one datagram to `put`, and returns the number of bytes used. Each message
@@ -268,8 +295,11 @@ impl TransmitQueue {
 
     /// Counts a transmission of a message, and finishes the message after its last one.
     fn count_transmission(&mut self, message: Selected, to: &Recipient, transmissions: u32) {
-        if !message.is_sent {
+        if !message.is_sent && to.others == 0 {
             return self.finish(message.index);
+        }
+        if let Some(lane) = to.lane.filter(|_| self.entry(message.index).is_urgent) {
+            return self.complete_lane(message, lane, transmissions);
         }
 
         let entry = &mut self.entries[message.index as usize];
@@ -286,8 +316,34 @@ impl TransmitQueue {
         }
     }
 
+    /// Records that an urgent message has travelled on a lane. Its last lane ends the urgent phase.
+    fn complete_lane(&mut self, message: Selected, lane: Lane, transmissions: u32) {
+        let Some(index) = lane.index else { return };
+        self.unlink(message.index);
+
+        let entry = &mut self.entries[message.index as usize];
+        entry.sent += u32::from(message.is_sent);
+        entry.done_lanes |= 1 << index;
+        if entry.open_lanes(lane) == 0 {
+            // Nobody else has a message that starts here, so it repeats its lanes if they are few.
+            entry.done_lanes = 0;
+            entry.is_urgent =
+                entry.origin == Origin::UNKNOWN && entry.sent < urgent_transmissions(transmissions);
+        }
+        if !entry.is_urgent {
+            self.finished.extend(entry.waiter.take());
+        }
+
+        let has_repairs = lane.has_repairs && !entry.is_detached;
+        let is_finished = entry.sent >= transmissions || !(entry.is_urgent || has_repairs);
+        self.link(message.index);
+        if is_finished {
+            self.finish(message.index);
+        }
+    }
+
     /// Ends the urgent phase of all messages, except for the one about `subject`. Their urgent transmissions,
-    /// out of `transmissions`, count as made. Ordinary gossip ticks send the rest.
+    /// out of `transmissions`, count as made.
     pub fn end_urgent_phase(&mut self, subject: &Name, transmissions: u32) {
         let urgent = self.indexes().take_while(|index| self.entry(*index).is_urgent);
         let others: Vec<u32> =
@@ -326,9 +382,10 @@ impl TransmitQueue {
     }
 
     fn rank(&self, index: u32) -> Rank {
-        let &Entry { id, sent, is_urgent, .. } = self.entry(index);
+        let &Entry { id, sent, is_urgent, done_lanes, .. } = self.entry(index);
         match self.order {
             Order::OldestFirst if is_urgent => Rank { tier: 0, age: id, index },
+            Order::NewestFirst if is_urgent && done_lanes != 0 => Rank { tier: 0, age: !id, index },
             Order::NewestFirst if is_urgent => Rank { tier: sent, age: !id, index },
             _ => Rank { tier: REPAIR.saturating_add(sent), age: !id, index },
         }
@@ -448,6 +505,50 @@ mod tests {
             q.push(text(m), None, Origin::UNKNOWN, None);
         }
         assert_eq!(take(&mut q, 0, 3, 4), [b"3", b"2", b"1"]);
+    }
+
+    fn take_on_lane(q: &mut TransmitQueue, index: Option<usize>, peer: Origin, limit: usize) -> Vec<u8> {
+        let lane = Some(Lane { index, forwarded: 3, own: 5, has_repairs: true });
+        let to = Recipient { peer, phase: Some(Phase::Urgent), lane, ..Recipient::ANY };
+        let mut got = vec![];
+        q.take(to, 0, limit, 6, |m| got.push(m[0]));
+        got
+    }
+
+    #[test]
+    fn each_message_travels_once_on_each_of_its_lanes_although_datagrams_are_full() {
+        for order in [Order::NewestFirst, Order::OldestFirst] {
+            let mut q = TransmitQueue::new(order);
+            for (m, origin) in [("a", Origin(1)), ("b", Origin(1)), ("c", Origin::UNKNOWN), ("d", Origin(1))]
+            {
+                q.push(text(m), None, origin, None);
+            }
+
+            let mut lanes = vec![vec![]; 5];
+            while q.backlog(0).urgent > 0 {
+                for (index, got) in lanes.iter_mut().enumerate() {
+                    got.extend(take_on_lane(&mut q, Some(index), Origin(2), 1 + index % 2));
+                }
+            }
+
+            lanes.iter_mut().for_each(|got| got.sort_unstable());
+            assert_eq!(lanes, [&b"abcd"[..], b"abcd", b"abcd", b"c", b"c"]);
+            assert_eq!(q.len(), 4, "the repairs are left");
+        }
+    }
+
+    #[test]
+    fn origin_completes_its_lane_unsent_and_a_copy_completes_none() {
+        let mut q = TransmitQueue::default();
+        q.push(text("a"), None, Origin(1), None);
+
+        for _ in 0..10 {
+            assert_eq!(take_on_lane(&mut q, None, Origin(9), 9), b"a");
+        }
+        assert_eq!(take_on_lane(&mut q, Some(0), Origin(1), 9), b"");
+        assert_eq!(take_on_lane(&mut q, Some(1), Origin(2), 9), b"a");
+        assert_eq!(take_on_lane(&mut q, Some(2), Origin(3), 9), b"a");
+        assert_eq!(q.backlog(0).urgent, 0);
     }
 
     #[test]
@@ -704,6 +805,7 @@ mod tests {
                     counts: rng.below(4) > 0,
                     piggybacked: rng.below(2) > 0,
                     phase: None,
+                    lane: None,
                 };
                 q.take(to, 2, 70 + rng.below(300), 5, |m| {
                     assert_ne!(Origin(origins[usize::from(m[0])]), to.peer);

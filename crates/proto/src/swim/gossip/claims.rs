@@ -204,6 +204,10 @@ impl Gossip {
     /// Queues the broadcast of an update, and passes its change to the other parts.
     pub(super) fn spread(&mut self, cx: &mut Cx<'_>, update: Update) {
         let broadcast = self.with_own_pause(update.broadcast);
+        // Peers count the accusers, so a confirmation adds to the message before it.
+        if matches!(update.change, Change::Confirmed) {
+            self.disseminator.keep_urgent(&broadcast.subject);
+        }
         self.disseminator.enqueue(&mut self.env, &self.link, broadcast, None);
         self.handle_change(cx, update.change);
     }

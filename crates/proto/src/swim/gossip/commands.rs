@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Gossip;
+use crate::swim::broadcast::Readers;
 use crate::swim::command::{Command, CommandId, Failure, KeyChange, KeyringError, Outcome};
 use crate::swim::config::META_MAX;
 use crate::swim::cx::Cx;
@@ -13,8 +14,8 @@ use crate::swim::finding::Evidence;
 use crate::swim::identity::{Identity, Name, Peer};
 use crate::swim::members::update::Update;
 use crate::swim::message::Piggyback;
+use crate::swim::origin::Origin;
 use crate::swim::time::Instant;
-use crate::swim::timer::Readers;
 use crate::wire::swim::{Accusation, Kind};
 
 impl Gossip {
@@ -135,17 +136,17 @@ impl Gossip {
         self.streams.dial_with_message(&mut self.env, Purpose::Bulk(id), to, message);
     }
 
-    /// Gossips a message of the layer above among the members that [read state](Delegate::reads_state).
+    /// Gossips a message of the layer above among the members that [read state](Delegate::reads_state). Call
+    /// [`Gossip::wake`] afterwards.
     pub(crate) fn gossip_state(
         &mut self,
-        now: Instant,
         readers: Readers,
         subject: Option<Name>,
         message: &[u8],
+        origin: Origin,
     ) {
-        self.env.set_time(now);
         let message = [&[Kind::User as u8], message].concat();
-        self.state_gossip[readers as usize].push(&mut self.env, &self.link, subject, &message);
+        self.disseminator.enqueue_for(&mut self.env, &self.link, readers, subject, &message, origin);
     }
 
     /// Declares that another member has left, as if it had announced that itself.

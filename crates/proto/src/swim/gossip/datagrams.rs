@@ -4,17 +4,15 @@ use super::Gossip;
 use crate::swim::broadcast::Phase;
 use crate::swim::cx::Cx;
 use crate::swim::detector::timed_ping::read_ping;
-use crate::swim::dissemination::selective::SelectiveDatagram;
+use crate::swim::dissemination::disseminator::Reach;
 use crate::swim::exchange::surge::ListDigest;
 use crate::swim::identity::{Address, Peer};
 use crate::swim::link::codecs::Encoding;
 use crate::swim::log::{Severity, Topic};
-use crate::swim::member::Member;
 use crate::swim::message::{Outgoing, Piggyback, read_evidence};
 use crate::swim::origin::Origin;
 use crate::swim::pauses::read_pause;
 use crate::swim::reachability::messages::{read_report, read_warning, requests_observation};
-use crate::swim::timer::Readers;
 use crate::wire::error::Malformed;
 use crate::wire::msgpack::Reader;
 use crate::wire::swim::{Accusation, Ack, Alive, IndirectPing, Kind, Nack};
@@ -115,34 +113,23 @@ impl Gossip {
     }
 
     pub(super) fn run_gossip_round(&mut self, cx: &mut Cx<'_>, phase: Phase) {
-        let is_lost = |slot| self.sites.is_lost(self.view.members(), slot);
-        let mut round = self.disseminator.begin_round(&self.env, cx, &self.view, phase, is_lost);
+        let reach = |slot| {
+            if self.sites.is_lost(self.view.members(), slot) {
+                Reach::LostSite
+            } else if self.verdicts.contains(slot) {
+                Reach::Unreachable
+            } else {
+                Reach::Reachable
+            }
+        };
+
+        let mut round = self.disseminator.begin_round(&self.env, cx, &self.view, phase, &reach);
         while let Some(datagram) =
             self.disseminator.next_datagram(&self.env, cx, &self.view, &self.link, &mut round)
         {
             self.link.send_parts(&mut self.env, &datagram.to, datagram.parts, datagram.encoding);
         }
-        self.disseminator.end_round(&self.env, round);
-    }
-
-    pub(super) fn send_state_gossip(&mut self, cx: &Cx<'_>, readers: Readers) {
-        let reads = |member: &Member| match readers {
-            Readers::OfState => cx.delegate.reads_state(member),
-            Readers::OfParts => cx.delegate.reads_parts(member),
-        };
-        let is_reader = |slot, member: &Member| {
-            reads(member) && !self.verdicts.contains(slot) && !self.sites.is_lost(self.view.members(), slot)
-        };
-
-        let gossip = &mut self.state_gossip[readers as usize];
-        let datagrams = gossip.run_round(&mut self.env, &self.view, &self.link, is_reader);
-        self.send_selective(&datagrams);
-    }
-
-    pub(super) fn send_selective(&mut self, datagrams: &[SelectiveDatagram]) {
-        for datagram in datagrams {
-            self.link.send_parts(&mut self.env, &datagram.to, &datagram.parts, Encoding::COMMON);
-        }
+        self.disseminator.end_round(&self.env, cx, round);
     }
 
     pub(super) fn common_encoding(&self, to: &Peer) -> Encoding {

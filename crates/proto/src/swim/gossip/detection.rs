@@ -238,7 +238,10 @@ impl Gossip {
     }
 
     pub(super) fn receive_ack(&mut self, cx: &mut Cx<'_>, from: &Address, ack: &Ack<'_>) {
-        let Some(owner) = self.owner_of(ack.seq) else { return self.record_late_ack(from, ack) };
+        let Some(owner) = self.owner_of(ack.seq) else {
+            self.record_late_ack(from, ack);
+            return;
+        };
         match owner {
             PingOwner::Probe(target) => self.receive_probe_ack(cx, from, ack, target),
             PingOwner::Check => {
@@ -277,9 +280,10 @@ impl Gossip {
         if let Some(seq) = self.checks.seq_of(&self.view.members()[target]) {
             self.end_check(seq);
         }
-        match end.round_trip {
-            Some(_) => _ = self.prober.take_first_ping(ack.seq),
-            None => self.record_late_ack(from, ack),
+        if end.round_trip.is_some() {
+            self.prober.take_first_ping(ack.seq);
+        } else if !self.record_late_ack(from, ack) {
+            self.disseminator.record_loss(&self.env);
         }
         self.record_contact(cx, target, end.round_trip);
         self.verdicts.record_ack(&mut self.env, target);
@@ -287,14 +291,16 @@ impl Gossip {
         self.finish_probe(cx, end);
     }
 
-    /// Measures the round trip of a probe's first ping, if the member itself has sent the ack.
-    fn record_late_ack(&mut self, from: &Address, ack: &Ack<'_>) {
-        let Some(ping) = self.prober.take_first_ping(ack.seq) else { return };
+    /// Measures the round trip of a probe's first ping, if the member itself has sent the ack. Returns whether it has.
+    fn record_late_ack(&mut self, from: &Address, ack: &Ack<'_>) -> bool {
+        let Some(ping) = self.prober.take_first_ping(ack.seq) else { return false };
         let members = self.view.members();
-        if from.same_socket(&members[ping.target].addr) {
+        let is_direct = from.same_socket(&members[ping.target].addr);
+        if is_direct {
             let time = self.env.now().since(ping.sent);
             self.round_trips.record_late(self.env.config(), members, ping.target, time);
         }
+        is_direct
     }
 
     pub(super) fn receive_nack(&mut self, cx: &mut Cx<'_>, from: &Address, nack: Nack) {

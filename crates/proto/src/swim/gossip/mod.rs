@@ -32,8 +32,6 @@ use crate::swim::detector::recovery::Recovery;
 use crate::swim::detector::responder::Responder;
 use crate::swim::detector::round_trips::RoundTrips;
 use crate::swim::dissemination::disseminator::Disseminator;
-use crate::swim::dissemination::queue::Order;
-use crate::swim::dissemination::selective::SelectiveGossip;
 use crate::swim::env::Env;
 use crate::swim::exchange::join::Joins;
 use crate::swim::exchange::schedule::PushPullSchedule;
@@ -59,7 +57,7 @@ use crate::swim::rng::Rng;
 use crate::swim::stats::Stats;
 use crate::swim::time::Instant;
 use crate::swim::time_map::TimeMap;
-use crate::swim::timer::{Readers, Timer};
+use crate::swim::timer::Timer;
 
 /// The gossip layer of one node. See [`crate::swim::machine`] for how to run it.
 ///
@@ -110,9 +108,6 @@ pub struct Gossip {
     site_sweeps: Quota,
     pauses: Pauses,
     own_address: OwnAddress,
-    reports: SelectiveGossip,
-    /// One for each of the [`Readers`].
-    state_gossip: [SelectiveGossip; 2],
     streams: Streams,
     /// The work on large full states, in its order.
     jobs: VecDeque<Job>,
@@ -179,9 +174,6 @@ impl Gossip {
             site_sweeps: Quota::new(1),
             pauses: Pauses::default(),
             own_address: OwnAddress::default(),
-            reports: SelectiveGossip::new(Timer::Reports, Order::NewestFirst),
-            state_gossip: [Readers::OfState, Readers::OfParts]
-                .map(|readers| SelectiveGossip::new(Timer::StateGossip(readers), Order::OldestFirst)),
             streams: Streams::default(),
             jobs: VecDeque::new(),
             joins: Joins::default(),
@@ -279,11 +271,9 @@ impl Gossip {
                 self.send_all(cx, accusation);
             }
             Timer::Sites => self.advance_sites(cx),
-            Timer::Reports => self.send_reports(cx),
-            Timer::StateGossip(readers) => self.send_state_gossip(cx, readers),
             Timer::Suspicion(slot) => self.expire_suspicion(cx, slot, due),
             Timer::Pause(slot) => self.end_pause(cx, slot),
-            Timer::GossipTick => self.run_gossip_round(cx, Phase::Repair),
+            Timer::GossipTick | Timer::LateRepairs => self.run_gossip_round(cx, Phase::Repair),
             Timer::UrgentGossip => self.run_gossip_round(cx, Phase::Urgent),
             Timer::PushPull => self.begin_periodic_push_pull(),
             Timer::SurgeDigest => self.send_list_digest(cx),

@@ -3,12 +3,15 @@
 use core::time::Duration;
 
 use super::Gossip;
+use crate::swim::broadcast::Readers;
 use crate::swim::cx::Cx;
 use crate::swim::finding::Evidence;
 use crate::swim::identity::Address;
-use crate::swim::member::{Member, Slot};
+use crate::swim::identity::Name;
+use crate::swim::member::Slot;
 use crate::swim::members::update::{Symptom, Unreachable};
 use crate::swim::message::Verdict;
+use crate::swim::origin::Origin;
 use crate::swim::reachability::inquiry::{Confirmed, Progress, SWEPT_BY_SURVIVOR, Subject, Trigger};
 use crate::swim::reachability::messages::encode_report;
 use crate::swim::reachability::observation;
@@ -130,7 +133,7 @@ impl Gossip {
         self.inquiries.end(&mut self.env, slot);
 
         let subject = self.view.members()[slot].name.clone();
-        self.reports.push(&mut self.env, &self.link, Some(subject), &encode_report(verdict));
+        self.enqueue_report(Some(subject), &encode_report(verdict));
 
         for other in self.inquiries.begin_sweep(&self.env, &self.view, &self.verdicts) {
             self.inquire(cx, other, Trigger::Sweep);
@@ -153,16 +156,12 @@ impl Gossip {
         self.inquiries.end(&mut self.env, slot);
         self.observations.cancel(&mut self.env, slot);
         self.verdicts.end(&mut self.env, cx, &self.view, slot);
-        self.reports.withdraw(&self.view.members()[slot].name);
+        self.disseminator.withdraw_report(&self.view.members()[slot].name);
     }
 
-    pub(super) fn send_reports(&mut self, cx: &Cx<'_>) {
-        let is_reader = |slot, member: &Member| {
-            cx.detects_unreachable(member)
-                && !self.verdicts.contains(slot)
-                && !self.sites.is_lost(self.view.members(), slot)
-        };
-        let datagrams = self.reports.run_round(&mut self.env, &self.view, &self.link, is_reader);
-        self.send_selective(&datagrams);
+    /// Each node sends a report as widely as a message of its own, because no probe repairs its loss.
+    pub(super) fn enqueue_report(&mut self, subject: Option<Name>, message: &[u8]) {
+        let (env, link) = (&mut self.env, &self.link);
+        self.disseminator.enqueue_for(env, link, Readers::Reports, subject, message, Origin::UNKNOWN);
     }
 }

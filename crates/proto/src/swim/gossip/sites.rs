@@ -138,7 +138,7 @@ impl Gossip {
 
         self.site_warnings.insert(site.clone(), now, ());
         if let Some(hops) = hops.checked_sub(1) {
-            self.reports.push(&mut self.env, &self.link, None, &encode_warning(site.as_bytes(), hops));
+            self.enqueue_report(None, &encode_warning(site.as_bytes(), hops));
         }
         true
     }

@@ -25,6 +25,8 @@ use crate::swim::time::Instant;
 
 /// The observers that a site needs to judge a member: one inquires, and one confirms.
 const SITE_OBSERVERS_MIN: usize = 2;
+/// 2³² divided by the golden ratio. It is odd, and moves near hashes far apart.
+const RING_FACTOR: u32 = 0x9e37_79b9;
 
 fn ring_hash(name: &[u8]) -> u32 {
     // The finalizer of SplitMix64 spreads names that differ only in their last digits over the whole ring.
@@ -279,6 +281,24 @@ impl Members {
         positions.map(|position| self.ring[position].slot).filter(|slot| !self[*slot].state.is_gone())
     }
 
+    /// The next member after `from` for which `fit` returns true, in one of many orders that are the same on every node.
+    /// Ring 0 is that of [`Members::neighbours`], and the others are unrelated to it.
+    pub(crate) fn successor(&self, from: Slot, ring: usize, fit: Filter<'_>) -> Option<Slot> {
+        // An odd factor permutes the hashes, so no further ring has to be stored and sorted.
+        let factor = RING_FACTOR.wrapping_pow(ring as u32);
+        let start = self.ring_place(from).hash;
+
+        let mut nearest = None;
+        let mut distance_max = u32::MAX;
+        for &RingPlace { hash, slot } in &self.ring {
+            let distance = hash.wrapping_sub(start).wrapping_mul(factor);
+            if distance <= distance_max && slot != from && fit(slot, &self[slot]) {
+                (nearest, distance_max) = (Some(slot), distance);
+            }
+        }
+        nearest
+    }
+
     /// Returns up to `k` members for which `fit` returns true. They come from a fixed sequence that has every
     /// other member once. The search starts at position `cursor` and advances it.
     ///
@@ -365,22 +385,6 @@ impl Members {
     pub(crate) fn site_neighbours(&self, from: Slot, direction: RingDirection) -> impl Iterator<Item = Slot> {
         let site = self.remote_site(from);
         self.neighbours(from, direction).filter(move |slot| self.remote_site(*slot) == site)
-    }
-
-    /// The next member that fits in the site of `from`, and then the next one in the ring, if that is another one. A message
-    /// to the first does not depend on a link. The second keeps small sites from being missed.
-    pub(crate) fn next_neighbours(
-        &self,
-        from: Slot,
-        direction: RingDirection,
-        fits: impl Fn(Slot) -> bool,
-    ) -> Vec<Slot> {
-        let in_site = self.site_neighbours(from, direction).find(|slot| fits(*slot));
-        let in_ring = self.neighbours(from, direction).find(|slot| fits(*slot));
-
-        let mut next: Vec<Slot> = in_site.into_iter().chain(in_ring).collect();
-        next.dedup();
-        next
     }
 
     /// Whether the observers of a member are those of its site.

@@ -152,7 +152,7 @@ fn message_is_gossiped_up_to_its_transmit_limit() {
     let sent: Vec<_> = rig.sent.iter().map(|(to, decoded)| (to, decoded.len())).collect();
     assert_eq!(sent.len(), 4, "retransmit_mult times one digit");
     assert!(sent.iter().all(|(to, n)| **to != address(1) && *n == 1));
-    assert_eq!(rig.wakes, 4, "one round each, and none in vain");
+    assert_eq!(rig.wakes, 2, "one urgent round and one tick, and none in vain");
     assert!(rig.due().is_none() && rig.now.since(began) == Duration::from_secs(5));
     assert_eq!(rig.raw[0].bytes[0], 12, "with a checksum for members that verify it");
 }

@@ -123,7 +123,7 @@ fn silent_member_is_probed_through_relays_and_then_suspected() {
     rig.millis(1);
     assert_eq!((rig.state(&node), rig.member(&node).incarnation), (State::Suspect, 1));
     let from_me = |s: &Decoded| matches!(s, Decoded::Suspect { from, .. } if from == "me");
-    assert!(rig.queued().iter().any(from_me));
+    assert!(rig.sent.iter().flat_map(|(_, decoded)| decoded).any(from_me));
     let stats = rig.gossip.stats();
     assert_eq!(
         (stats.failed_probes, stats.probe_time.count(), stats.probe_time.sum()),

@@ -18,6 +18,7 @@ use crate::serf::replication::sync::repair::Completed;
 use crate::serf::replication::sync::{Delivery, answer_pull};
 use crate::serf::replication::writes::writer::Confirmation;
 use crate::serf::state::entry::{CLOCK_STAMP_MAX, Entry};
+use crate::swim::Origin;
 use crate::swim::{Host, LoggedName, Name, Peer};
 use crate::wire::{Malformed, Reader};
 
@@ -120,15 +121,22 @@ impl Replica {
                     self.writer.record_removal(cx.now(), Vec::new());
                 }
             }
-            Err(Merged::Refuted) => self.spread_stored(cx, set, &entry.key, None),
+            Err(Merged::Refuted) => self.spread_stored(cx, set, &entry.key, None, Origin::UNKNOWN),
             _ => {}
         }
         result.err().unwrap_or(Merged::New)
     }
 
-    fn spread_stored(&self, cx: &mut Context, set: Set, key: &Name, previous: Option<&Entry>) {
+    fn spread_stored(
+        &self,
+        cx: &mut Context,
+        set: Set,
+        key: &Name,
+        previous: Option<&Entry>,
+        origin: Origin,
+    ) {
         if let Some(entry) = self.sets.rival(set, key.as_bytes()) {
-            news::spread(cx, set, entry, previous);
+            news::spread(cx, set, entry, previous, origin);
         }
     }
 
@@ -147,7 +155,9 @@ impl Replica {
         let is_withheld = self.sets.states.is_withheld(cx, table, message.set, entry.key);
         let entry = entry.to_entry(table);
         match self.merge(cx, table, message, &entry) {
-            Merged::New if !is_withheld => self.spread_stored(cx, message.set, &entry.key, None),
+            Merged::New if !is_withheld => {
+                self.spread_stored(cx, message.set, &entry.key, None, message.origin(table))
+            }
             Merged::UnknownOwner => {
                 self.sync.want(cx, table, &self.sets, message, entry.key.as_bytes(), entry.stamp)
             }
@@ -173,7 +183,7 @@ impl Replica {
         };
 
         if self.merge(cx, table, message, &entry) == Merged::New {
-            self.spread_stored(cx, set, &entry.key, Some(&previous));
+            self.spread_stored(cx, set, &entry.key, Some(&previous), message.origin(table));
         }
     }
 
@@ -279,7 +289,7 @@ impl Replica {
             if !is_fetched {
                 self.sync.record_key(set, entry.key.as_bytes());
             } else if is_new {
-                self.spread_stored(cx, message.set, &entry.key, None);
+                self.spread_stored(cx, message.set, &entry.key, None, message.origin(table));
             }
         }
 
@@ -315,7 +325,7 @@ impl Replica {
         let message = &Message { set: Set::Values, ..*message };
         let entry = entry.to_entry(table);
         match self.merge(cx, table, message, &entry) {
-            Merged::New => self.spread_stored(cx, message.set, &entry.key, None),
+            Merged::New => self.spread_stored(cx, message.set, &entry.key, None, message.origin(table)),
             Merged::Known => {}
             _ => return,
         }

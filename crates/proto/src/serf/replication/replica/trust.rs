@@ -13,6 +13,7 @@ use crate::serf::state::entry::Entry;
 use crate::serf::trust::record::FLOOR_KEY;
 use crate::serf::trust::{self, TrustError, VerifiedMember};
 use crate::serf::verifier::has_own_records;
+use crate::swim::Origin;
 use crate::swim::{Host, Name, Severity};
 
 impl Replica {
@@ -59,7 +60,7 @@ impl Replica {
     pub(super) fn add_own_record(&mut self, cx: &mut Context, record: Entry) {
         if self.add_record(cx, record.clone()) {
             self.sets.records.set_news();
-            news::spread(cx, Set::Records, &record, None);
+            news::spread(cx, Set::Records, &record, None, Origin::UNKNOWN);
             if record.key == *FLOOR_KEY {
                 self.forget_collected_deletions(cx);
             }

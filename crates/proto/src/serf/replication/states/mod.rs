@@ -23,6 +23,7 @@ use crate::serf::replication::store::Store;
 use crate::serf::state::entry::{Entry, next_stamp};
 use crate::serf::state::limits::MEMBER_STATES_BYTES_MAX;
 use crate::serf::state::member_state::{self, Change, MemberState};
+use crate::swim::Origin;
 use crate::swim::{Host, Name, Severity, Topic};
 use crate::trees::CollectTree;
 use crate::vec_map::VecMap;
@@ -182,7 +183,7 @@ impl MemberStates {
         let entry = sign_part(cx, set, Entry::new(key, stamp, self.flags_for(set), Some(part.to_shared())));
         self.insert_part(cx, set, &name, entry.clone(), true);
         if is_gossiped {
-            news::spread(cx, set, &entry, previous.as_ref());
+            news::spread(cx, set, &entry, previous.as_ref(), Origin::UNKNOWN);
         }
     }
 
@@ -194,7 +195,7 @@ impl MemberStates {
     pub(super) fn announce(&self, cx: &mut Context) {
         for (set, key) in self.own_places(cx) {
             if let Some(entry) = self.store(set).get(key.as_bytes()) {
-                news::spread(cx, set, entry, None);
+                news::spread(cx, set, entry, None, Origin::UNKNOWN);
             }
         }
     }

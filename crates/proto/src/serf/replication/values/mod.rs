@@ -44,6 +44,7 @@ use crate::serf::state::error::StateError;
 use crate::serf::state::record_write::RecordWrite;
 use crate::serf::state::write::Operation;
 use crate::serf::state::{Lineage, Stored, Write};
+use crate::swim::Origin;
 use crate::swim::{Address, CommandId, Identity, Instant, Name, Peer};
 
 /// Most writes that wait for the disk or for their copies.
@@ -223,7 +224,7 @@ impl Values {
         if self.store().is_news(entry) {
             self.entries.insert_value(cx, entry.clone());
             self.value_added(cx, entry);
-            news::spread(cx, Set::Values, entry, None);
+            news::spread(cx, Set::Values, entry, None, Origin::UNKNOWN);
         }
     }
 

@@ -1,0 +1,146 @@
+//! The recipients of an urgent round.
+//!
+//! Random gossip needs many repeats, because it picks some members often and others never. All members order each other on
+//! the same rings instead, and each sends to its successors. One ring reaches everybody. The others shorten the path to a
+//! logarithmic number of hops, and lead around lost datagrams and dead members.
+
+use alloc::vec::Vec;
+
+use crate::swim::broadcast::Lane;
+use crate::swim::member::{Member, Slot};
+use crate::swim::members::table::RingDirection;
+use crate::swim::members::view::View;
+
+/// What a member is good for in a round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// It passes new messages on at once.
+    Quick,
+    /// It may take a gossip interval for that, as HashiCorp's agents do, and it chooses its recipients at random.
+    Slow,
+    /// It is probably dead, but must hear of that if it is not.
+    Doubtful,
+    Excluded,
+}
+
+/// The recipients of one round for one group of readers.
+#[derive(Debug, Default)]
+pub(super) struct Route {
+    /// The doubtful members that the rings have passed over. They get a copy, which replaces no lane.
+    pub(super) passed_over: Vec<Slot>,
+    /// The recipient of each lane: the successors, and then further members.
+    pub(super) lanes: Vec<Slot>,
+    /// The number of lanes for the messages of other nodes.
+    pub(super) forwarded: usize,
+}
+
+impl Route {
+    /// Finds the successors on this many `rings`, and adds members of the walk at `cursor` up to a total of `width`.
+    pub(super) fn new(
+        view: &View,
+        rings: usize,
+        width: usize,
+        cursor: &mut usize,
+        standing: &dyn Fn(Slot, &Member) -> Standing,
+    ) -> Self {
+        let (members, me) = (view.members(), view.me());
+        let standing_of = |slot| standing(slot, &members[slot]);
+        let can_forward = |slot| matches!(standing_of(slot), Standing::Quick | Standing::Slow);
+
+        let mut route = Self::default();
+        for ring in 0..rings.min(Lane::MAX - 1) {
+            let is_candidate = |slot, _: &Member| !route.has(slot) && standing_of(slot) != Standing::Excluded;
+            let Some(next) = members.successor(me, ring, &is_candidate) else { break };
+
+            if can_forward(next) {
+                route.lanes.push(next);
+            } else {
+                let next_live = members.successor(me, ring, &|slot, _| !route.has(slot) && can_forward(slot));
+                route.lanes.extend(next_live);
+                route.passed_over.push(next);
+            }
+        }
+
+        // A ring within the site does not depend on a link.
+        if members.has_remote_sites() {
+            let next = members.site_neighbours(me, RingDirection::Forwards).find(|slot| can_forward(*slot));
+            route.lanes.extend(next.filter(|slot| !route.has(*slot)));
+        }
+
+        let successors = route.lanes.len();
+        let has_slow_successor = route.lanes.iter().any(|slot| standing_of(*slot) == Standing::Slow);
+        let wanted = width.min(Lane::MAX).saturating_sub(successors);
+        let further = members.walk(me, cursor, wanted, &|slot, _| !route.has(slot) && can_forward(slot));
+        route.lanes.extend(further);
+
+        // A slow member breaks its ring, so this node also gossips at random.
+        route.forwarded = if has_slow_successor { route.lanes.len() } else { successors };
+        route
+    }
+
+    /// The recipients in their order. The copies come first, because the last lane ends the urgent phase of a message.
+    pub(super) fn recipients(&self, has_repairs: bool) -> impl Iterator<Item = (Slot, Lane)> {
+        let lane = move |index| Lane { index, forwarded: self.forwarded, own: self.lanes.len(), has_repairs };
+        let copies = self.passed_over.iter().map(move |slot| (*slot, lane(None)));
+        copies.chain(self.lanes.iter().enumerate().map(move |(index, slot)| (*slot, lane(Some(index)))))
+    }
+
+    fn has(&self, slot: Slot) -> bool {
+        self.lanes.contains(&slot) || self.passed_over.contains(&slot)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::collections::BTreeSet;
+
+    use super::*;
+    use crate::swim::fixtures::{env, view};
+
+    fn route(view: &View, standing: &dyn Fn(Slot) -> Standing) -> Route {
+        Route::new(view, 3, 9, &mut 0, &|slot, _| standing(slot))
+    }
+
+    #[test]
+    fn each_member_is_the_successor_of_one_member_on_each_ring() {
+        let view = view(&mut env(), 99);
+        let members = view.members();
+        let slots: Vec<Slot> =
+            members.iter().filter_map(|member| members.find(member.name.as_bytes())).collect();
+
+        let mut links = BTreeSet::new();
+        for ring in 0..3 {
+            let mut at = view.me();
+            let mut visited = BTreeSet::new();
+            while visited.insert(at) {
+                let next = members.successor(at, ring, &|_, _| true).unwrap();
+                links.insert((at, next));
+                at = next;
+            }
+            assert_eq!(visited.len(), slots.len(), "ring {ring} has several cycles");
+        }
+        assert!(links.len() > 290, "the rings share {} links", 300 - links.len());
+    }
+
+    #[test]
+    fn doubtful_successor_gets_a_copy_but_no_lane() {
+        let view = view(&mut env(), 50);
+        let calm = route(&view, &|_| Standing::Quick);
+        assert_eq!((calm.forwarded, calm.lanes.len(), calm.passed_over.len()), (3, 9, 0));
+
+        let first = calm.lanes[0];
+        let around = route(&view, &|slot| if slot == first { Standing::Doubtful } else { Standing::Quick });
+        assert_eq!((around.forwarded, around.passed_over), (3, Vec::from([first])));
+        assert!(!around.lanes.contains(&first));
+    }
+
+    #[test]
+    fn slow_successor_opens_all_lanes_to_forwarded_messages() {
+        let view = view(&mut env(), 50);
+        let first = route(&view, &|_| Standing::Quick).lanes[0];
+
+        let mixed = route(&view, &|slot| if slot == first { Standing::Slow } else { Standing::Quick });
+
+        assert_eq!((mixed.forwarded, mixed.lanes[0]), (9, first));
+    }
+}

@@ -1,0 +1,110 @@
+//! What a broadcast costs, and that faults hide it from no member. All times are simulated.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serfdom_proto::serf::state::Write;
+use serfdom_proto::serf::{Command, Event, Query, Tags};
+use serfdom_proto::swim::CommandId;
+use serfdom_sim::{Link, NodeIndex, Sim};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MS: Duration = Duration::from_millis(1);
+
+/// It has no periodic push/pulls, because they would make up for a lost event.
+fn cluster(seed: u64, nodes: usize) -> Sim {
+    let mut config = Sim::lan(0);
+    config.gossip.push_pull_interval = Duration::ZERO;
+    let mut sim = Sim::converged(seed, nodes, &config, Link::lan()).unwrap();
+
+    sim.command(0, |id| Command::Write { id, write: Write::put("first", vec![1]) });
+    sim.run(5 * SECOND + 263 * MS * seed as u32);
+    while sim.take_event().is_some() {}
+    sim
+}
+
+fn event(id: CommandId) -> Command {
+    Command::UserEvent { id, name: "deploy".into(), payload: vec![1; 32], coalesce: false }
+}
+
+fn query(id: CommandId) -> Command {
+    Command::Query { id, query: Query::new("load") }
+}
+
+fn tags(id: CommandId) -> Command {
+    Command::SetTags { id, tags: Tags::from([("version".into(), "2".into())]) }
+}
+
+fn value(id: CommandId) -> Command {
+    Command::Write { id, write: Write::put("flag", vec![1]) }
+}
+
+fn member_state(id: CommandId) -> Command {
+    Command::Write { id, write: Write::member_state([("web".to_owned(), Some(vec![1]))]) }
+}
+
+/// The other nodes that report a change of the first one within this time.
+fn informed_within(sim: &mut Sim, time: Duration) -> BTreeSet<NodeIndex> {
+    let end = sim.now() + time;
+    let mut informed = BTreeSet::new();
+    while let Some((at, event)) = sim.advance(end) {
+        let is_change = match event {
+            Event::User(_) | Event::Query(_) | Event::ValueChanged(_) | Event::MemberStateChanged(_) => true,
+            Event::Member(event) => event.members.iter().any(|member| member.name == sim.name(0)),
+            _ => false,
+        };
+        informed.extend((is_change && at != 0).then_some(at));
+    }
+    informed
+}
+
+#[test]
+fn each_kind_of_change_costs_a_member_about_three_datagrams() {
+    for nodes in [20, 120] {
+        let sim = &mut cluster(1, nodes);
+        for (kind, command) in [event, query, tags, value, member_state].into_iter().enumerate() {
+            let before = sim.traffic.datagrams;
+            sim.command(0, command);
+            assert_eq!(informed_within(sim, 10 * MS).len(), nodes - 1, "kind {kind}");
+
+            sim.run(8 * SECOND - 10 * MS);
+            let of_probes = 8 * 2 * nodes as u64;
+            let each = (sim.traffic.datagrams - before - of_probes) as f64 / nodes as f64;
+            assert!(each < 3.5, "kind {kind} costs {each} datagrams among {nodes} nodes");
+            assert!(sim.nodes().all(|node| node.gossip().queued() + node.gauges().event_queue == 0));
+        }
+    }
+}
+
+#[test]
+fn event_and_query_reach_each_live_member_although_a_fault_has_just_begun() {
+    let faults: [fn(&mut Sim); 2] =
+        [|sim| sim.network.link.loss = 0.3, |sim| (1..60).step_by(5).for_each(|at| sim.power_off(at))];
+
+    for (seed, (fault, command)) in
+        faults.iter().flat_map(|it| [(it, event as fn(_) -> _), (it, query)]).enumerate()
+    {
+        let sim = &mut cluster(seed as u64, 60);
+        fault(sim);
+        sim.command(0, command);
+
+        let live = (1..60).filter(|at| sim.is_up(*at)).collect();
+        assert_eq!(informed_within(sim, 4 * SECOND), live, "case {seed}");
+    }
+}
+
+#[test]
+fn nodes_that_have_noticed_loss_do_not_wait_for_probes() {
+    let sim = &mut cluster(3, 60);
+    sim.network.link.loss = 0.25;
+    sim.run(6 * SECOND);
+
+    let mut late = 0;
+    for _ in 0..10 {
+        sim.command(0, event);
+        late += 59 - informed_within(sim, 20 * MS).len();
+        informed_within(sim, SECOND);
+    }
+    // Three rings alone would leave about one in fifty to the probes.
+    assert!(late <= 1, "{late}");
+}
