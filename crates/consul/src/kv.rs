@@ -189,16 +189,17 @@ impl Source for Values {
 
 impl Query {
     fn answer(&self, serf: &Serf, basis: Basis) -> Result<Indexed, StateError> {
-        let values = self.keys.read(&serf.values())?;
+        if let Form::Keys { separator } = &self.form {
+            let prefix = self.keys.as_str();
+            let keys = serf.values().keys(prefix, separator)?;
 
-        // The list of all keys exists even if it is empty.
-        if let Form::Keys { separator } = &self.form
-            && (self.keys.as_str().is_empty() || !values.is_empty())
-        {
-            return Ok(
-                Answer::json(&cut_keys(&values, self.keys.as_str(), separator), self.is_pretty).after(basis)
-            );
+            // The list of all keys exists even if it is empty.
+            let exists = prefix.is_empty() || !keys.is_empty();
+            let answer = if exists { Answer::json(&keys, self.is_pretty) } else { Answer::not_found() };
+            return Ok(answer.after(basis));
         }
+
+        let values = self.keys.read(&serf.values())?;
         let Some(newest) = (0..values.len()).max_by_key(|&at| values[at].stamp) else {
             return Ok(Answer::not_found().after(basis));
         };
@@ -244,18 +245,6 @@ impl<'a> Pair<'a> {
             modify_index: index,
         }
     }
-}
-
-/// The keys of sorted values with this prefix, each up to the first separator after the prefix.
-fn cut_keys<'a>(values: &'a [SharedValue], prefix: &str, separator: &str) -> Vec<&'a str> {
-    let cut = |key: &'a str| match key[prefix.len()..].find(separator) {
-        Some(at) if !separator.is_empty() => &key[..prefix.len() + at + separator.len()],
-        _ => key,
-    };
-
-    let mut keys: Vec<_> = values.iter().map(|value| cut(&value.key)).collect();
-    keys.dedup();
-    keys
 }
 
 fn state_error(error: StateError) -> ApiError {

@@ -14,6 +14,7 @@ use serfdom_config::consul::status::ConsulStatus;
 use serfdom_discovery::local::error::RegistryError;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::service::Service;
+use serfdom_discovery::service::announcement::Announcement;
 
 use crate::blocking::{OpenQuery, wait};
 use crate::error::{ApiResult, not_found, server_error};
@@ -60,9 +61,13 @@ async fn list_checks(cx: Context) -> ApiResult {
 }
 
 fn local_node(cx: &Context) -> ApiResult<Node> {
+    node_with(cx, cx.core().local().announcement())
+}
+
+fn node_with(cx: &Context, announcement: Announcement) -> ApiResult<Node> {
     let node = cx.core().node().local_member().as_ref().and_then(Node::of);
     let node = node.ok_or_else(|| server_error("this node is not running"))?;
-    Ok(node.with_announcement(cx.core().local().announcement()))
+    Ok(node.with_announcement(announcement))
 }
 
 // One service
@@ -123,7 +128,11 @@ struct Health<'a> {
 }
 
 async fn health_by_id(cx: Context, Path(id): Path<String>, headers: HeaderMap) -> ApiResult {
-    let node = local_node(&cx)?;
+    let node = match cx.core().local().announcement_of(&id) {
+        Some(announcement) => node_with(&cx, announcement)?,
+        // The ID of the service in the member's tags depends on the other services.
+        None => local_node(&cx)?,
+    };
     let Some(service) = node.services.iter().find(|service| service.id == id) else {
         let unknown = Health { aggregated_status: Aggregate::Critical, service: None, checks: None };
         return Ok(health_response(&cx, &headers, None, &unknown));

@@ -41,6 +41,20 @@ fn values_are_read_as_pairs_bytes_and_keys() {
 }
 
 #[test]
+fn folder_is_listed_once_and_only_while_it_has_a_value() {
+    let (_agent, api) = InProcess::with_consul("n", json!({}));
+    for key in ["a", "a--", "a--1", "a--%F0%9F%98%80", "a-.", "b--gone", "b--kept--x", "c--gone", "d"] {
+        write(&api, &format!("PUT /v1/kv/{key}"), "1");
+    }
+    write(&api, "DELETE /v1/kv/b--gone", "");
+    write(&api, "DELETE /v1/kv/c--gone", "");
+
+    assert_eq!(get(&api, "/v1/kv/?keys&separator=--").json(), json!(["a", "a--", "a-.", "b--", "d"]));
+    assert_eq!(get(&api, "/v1/kv/b--?keys&separator=--").json(), json!(["b--kept--"]));
+    assert_eq!(get(&api, "/v1/kv/c?keys&separator=--").status, 404);
+}
+
+#[test]
 fn path_with_two_slashes_is_cleaned_unless_it_names_a_stored_key() {
     let (_agent, api) = InProcess::with_consul("n", json!({}));
     assert_eq!(get(&api, "/v1/kv/a//b").status, 404);

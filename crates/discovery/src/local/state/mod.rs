@@ -44,9 +44,9 @@ use crate::definition::admission::{
     AdmissionError, CheckIds, all_passing, allow_services, check_node, check_size,
 };
 use crate::definition::{Definition, Formats, NODE_ID};
-use crate::service::CheckResult;
 use crate::service::announcement::{Announcement, Records, node_records, service_record};
 use crate::service::placement::{Layout, PartChange, place_first};
+use crate::service::{CheckResult, Service};
 
 /// The delay of a change of only an error's text, which is gossiped to all members, and of a write that has failed.
 pub const DELAY: Duration = Duration::from_secs(5);
@@ -244,11 +244,16 @@ impl Local {
 
     /// The services and the checks of the node, with all changes that are in effect.
     pub fn announcement(&self) -> Announcement {
-        Announcement {
-            services: self.services.all_announced().map(Arc::new).collect(),
-            node_checks: self.node_results(),
-            drain_reason: self.drain_reason.clone(),
-        }
+        self.announcement_with(self.services.all_announced().map(Arc::new).collect())
+    }
+
+    /// Like [`Self::announcement`], without the other services. `None` if no service has this ID.
+    pub fn announcement_of(&self, id: &str) -> Option<Announcement> {
+        Some(self.announcement_with(vec![Arc::new(self.services.announced(id)?)]))
+    }
+
+    fn announcement_with(&self, services: Vec<Arc<Service>>) -> Announcement {
+        Announcement { services, node_checks: self.node_results(), drain_reason: self.drain_reason.clone() }
     }
 
     /// The results of the node's checks in both formats.

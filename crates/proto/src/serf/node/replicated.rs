@@ -6,6 +6,7 @@ use super::Node;
 use crate::serf::member::Member;
 use crate::serf::replication::replica::Set;
 use crate::serf::state::{self, Entry, MemberState, StateError};
+use crate::swim::Name;
 
 /// # Replicated state
 impl Node {
@@ -25,6 +26,16 @@ impl Node {
     /// Those of [`Node::value`].
     pub fn values<'a>(&'a self, prefix: &'a str) -> Result<impl Iterator<Item = &'a Entry>, StateError> {
         Ok(self.layer.caught_up_replica(Set::Values)?.values(prefix))
+    }
+
+    /// The keys of [`Node::values`], each up to the first `separator` after the prefix, without repetitions.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Node::value`].
+    #[doc(hidden)]
+    pub fn value_keys(&self, prefix: &str, separator: &str) -> Result<Vec<Name>, StateError> {
+        Ok(self.layer.caught_up_replica(Set::Values)?.value_keys(prefix, separator))
     }
 
     /// The versions of a key that this node has seen and still has, newest first. Deletions are among them.

@@ -81,6 +81,33 @@ impl Store {
         from_prefix.map(|(_, entry)| entry).take_while(|entry| entry.key.as_bytes().starts_with(prefix))
     }
 
+    /// The keys of the values with `prefix`, sorted, each up to the first `separator` after the prefix. The other keys in
+    /// such a folder are not read. An empty separator cuts no key.
+    pub(super) fn cut_keys(&self, prefix: &[u8], separator: &[u8]) -> Vec<Name> {
+        let mut keys = Vec::new();
+        let mut entries = self.entries.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        while let Some((key, entry)) = entries.next()
+            && let Some(rest) = key.as_bytes().strip_prefix(prefix)
+        {
+            if entry.value.is_none() {
+                continue;
+            }
+
+            let is_cut_at = |at: &usize| !separator.is_empty() && rest[*at..].starts_with(separator);
+            let Some(at) = (0..rest.len()).find(is_cut_at) else {
+                keys.push(key.clone());
+                continue;
+            };
+
+            let folder = &key.as_bytes()[..prefix.len() + at + separator.len()];
+            keys.push(folder.into());
+            // Keys are UTF-8, which never has this byte.
+            let end = [folder, &[u8::MAX]].concat();
+            entries = self.entries.range::<[u8], _>((Bound::Included(&end[..]), Bound::Unbounded));
+        }
+        keys
+    }
+
     pub(super) fn index(&self) -> &Index {
         &self.index
     }

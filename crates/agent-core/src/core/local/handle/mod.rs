@@ -81,6 +81,11 @@ impl LocalNode {
         self.shared.read(Local::announcement)
     }
 
+    /// Like [`Self::announcement`], without the other services. `None` if no service has this ID.
+    pub fn announcement_of(&self, id: &str) -> Option<Announcement> {
+        self.shared.read(|local| local.announcement_of(id))
+    }
+
     /// One service of [`Self::announcement`].
     pub fn service(&self, id: &str) -> Option<Service> {
         self.shared.read(|local| local.services().announced(id))

@@ -142,6 +142,10 @@ impl Replica {
         self.sets.values.store().with_prefix(prefix.as_bytes()).filter(|entry| entry.value.is_some())
     }
 
+    pub(crate) fn value_keys(&self, prefix: &str, separator: &str) -> Vec<Name> {
+        self.sets.values.store().cut_keys(prefix.as_bytes(), separator.as_bytes())
+    }
+
     /// The state of a member, also if the member is gone.
     pub(crate) fn member_state(&self, name: &[u8]) -> MemberState {
         self.sets.states.member_state(name)

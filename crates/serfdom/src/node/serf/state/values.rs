@@ -239,6 +239,16 @@ impl<'a> SharedValues<'a> {
         Ok(entries.into_iter().filter_map(SharedValue::of).collect())
     }
 
+    /// The keys of [`SharedValues::list`], each up to the first `separator` after the prefix, without repetitions.
+    ///
+    /// # Errors
+    /// See [`SharedValues::get`].
+    #[doc(hidden)]
+    pub fn keys(self, prefix: &str, separator: &str) -> Result<Vec<String>, StateError> {
+        let keys = self.driver.read(|node| node.value_keys(prefix, separator))?;
+        Ok(keys.iter().map(key_text).collect())
+    }
+
     /// The versions of a key that this node has seen, newest first: the current one, and up to 10 former ones. A data
     /// directory keeps them across restarts. To go back, put a former value again.
     ///
