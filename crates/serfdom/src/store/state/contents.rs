@@ -72,9 +72,12 @@ impl Contents {
         match record {
             Record::Entry(entry) => {
                 self.entries_len += len;
-                if let Some(former) = self.entries.insert(entry.key.clone(), entry) {
+                if let Some(former) = self.entries.insert(entry.key.clone(), entry.clone()) {
                     self.entries_len -= Record::Entry(former.clone()).encoded_len();
-                    self.history.add(former);
+                    // As in the node, a write of the same value makes no former version.
+                    if (&former.value, former.flags) != (&entry.value, entry.flags) {
+                        self.history.add(former);
+                    }
                 }
             }
             Record::Trust(entry) => {

@@ -124,6 +124,16 @@ fn rewrite_keeps_the_history_and_the_lineage() {
 }
 
 #[test]
+fn write_of_the_same_value_keeps_no_second_copy() {
+    let mut file = open(&World::default());
+
+    file.add(values([value("a", 10, b"1"), value("a", 11, b"2"), value("a", 12, b"2")])).unwrap();
+
+    let stored = file.to_stored();
+    assert_eq!((stored.history, stored.values), (vec![value("a", 10, b"1")], vec![value("a", 12, b"2")]));
+}
+
+#[test]
 fn largest_records_are_read_again() {
     let mut state = Vec::new();
     for key in 0..MEMBER_STATE_KEYS_MAX {

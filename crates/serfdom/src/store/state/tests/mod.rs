@@ -126,7 +126,10 @@ fn sum(additions: &[Stored]) -> Stored {
         }
         for entry in &addition.values {
             if let Some(at) = sum.values.iter().position(|old| old.key == entry.key) {
-                history.add(sum.values.remove(at));
+                let former = sum.values.remove(at);
+                if (&former.value, former.flags) != (&entry.value, entry.flags) {
+                    history.add(former);
+                }
             }
             sum.values.push(entry.clone());
         }
