@@ -1,6 +1,6 @@
 //! A surge: many members join a large cluster within seconds, as after a power failure.
 //!
-//! Gossip would send each join a dozen times from each node. In a surge, a node passes on no join. It sends a digest of
+//! Gossip would send each join from each node. In a surge, a node passes on no join. It sends a digest of
 //! its member list to a few peers instead, and the side that lacks members starts a push/pull.
 //!
 //! ```text
@@ -32,7 +32,7 @@ use crate::wire::value::messages;
 
 /// A surge begins with this many joins, and one more for each [`MEMBERS_PER_JOIN`] members: full states cost more in
 /// a larger cluster.
-const JOINS_MIN: usize = 16;
+const JOINS_MIN: usize = 64;
 const MEMBERS_PER_JOIN: usize = 64;
 const OVERLOADED_JOINS_MIN: usize = 2;
 /// In this many probe intervals, the joins that begin a surge are forgotten.
