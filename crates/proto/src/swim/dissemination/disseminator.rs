@@ -192,6 +192,9 @@ impl Disseminator {
 
     /// Sets the timers of the gossip rounds, or cancels them. Returns true if messages for all members are being sent.
     pub(crate) fn schedule(&mut self, env: &mut Env, cx: &Cx<'_>, view: &View) -> bool {
+        // Only the messages of `keep_urgent` can exceed one for each member.
+        self.queue.prune(view.members().known());
+
         if !self.has_any_messages(cx) || !can_gossip(env, view) {
             self.selective.iter_mut().for_each(|queue| _ = queue.prune(0));
             for timer in [Timer::GossipTick, Timer::LateRepairs, Timer::UrgentGossip] {
