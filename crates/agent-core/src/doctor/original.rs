@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serfdom::proto::serf::snapshot::Replay;
-use serfdom::{Name, Serf, Status};
 use serfdom_config::Config;
 use serfdom_config::seeds::JoinList;
 use serfdom_support::files;
@@ -15,15 +14,11 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::{Doctor, PEERS_MAX};
-use crate::core::local::handle::LocalNode;
 
 /// The old address of a recreated container is silent, so its start waits this long.
 const WAIT: Duration = Duration::from_millis(1500);
 /// The members of the snapshot that are asked where the original is now.
 const ASKED_MAX: usize = 4;
-/// How long after its join a renamed node expects an original. Later, a new machine may take the free name.
-const WATCH_TIME: Duration = Duration::from_secs(120);
-const PING_PAUSE: Duration = Duration::from_secs(1);
 
 /// Whether the data directory was last used under another name, and a node with that name answers. It changes nothing.
 pub async fn has_running_original(config: &Config) -> bool {
@@ -57,38 +52,6 @@ pub async fn has_running_original(config: &Config) -> bool {
 
     log::warn!(target: "agent", "the data directory is a clone, because its former owner is still running: node={name} address={address}");
     true
-}
-
-/// Takes back the stored registrations if the former owner of the data directory answers after the join. The search
-/// before the start misses an original that is down or cut off, or that has a newer gossip key.
-pub async fn watch_for_original(serf: Serf, local: LocalNode, name: Name) {
-    let mut members = serf.watch_members();
-    while serf.live_members().len() < 2 {
-        if members.changed().await.is_none() {
-            return;
-        }
-    }
-
-    let search = async {
-        while !answers_elsewhere(&serf, &name).await {
-            if let Ok(None) = timeout(PING_PAUSE, members.changed()).await {
-                return false;
-            }
-        }
-        true
-    };
-    if timeout(WATCH_TIME, search).await == Ok(true) {
-        log::warn!(target: "agent", "the data directory is a clone, because its former owner is running, so the registrations in it are removed: node={name}");
-        local.deregister_restored().await;
-    }
-}
-
-async fn answers_elsewhere(serf: &Serf, name: &Name) -> bool {
-    let Some(member) = serf.member(name.clone()).filter(|it| it.status == Status::Alive) else {
-        return false;
-    };
-    let is_here = serf.local_member().is_some_and(|local| local.addr == member.addr);
-    !is_here && serf.ping((&member).into()).await.is_ok()
 }
 
 impl Doctor {

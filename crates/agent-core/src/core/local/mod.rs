@@ -8,8 +8,10 @@
 //! | `files` | reads and writes the files |
 //! | `service_files` | `services.json` and its log |
 //! | `unused` | renames a damaged or copied file |
+//! | `clone` | removes the registrations of another node whose disk was cloned |
 //! | `stored` | the formats of `services.json` and its log |
 
+pub mod clone;
 pub mod error;
 mod files;
 pub(crate) mod handle;
