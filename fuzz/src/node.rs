@@ -41,6 +41,12 @@ pub fn node(mut bytes: &[u8]) {
             }
         }
     }
+    // As in HashiCorp's Serf, an event is old if it is far behind a forged time. So that time must reach both nodes first.
+    sim.until(LATE, Duration::from_secs(1), |sim| {
+        let times: Vec<_> = sim.nodes().map(|node| node.gauges().event_time).collect();
+        times[0] == times[1]
+    });
+
     // The second event shows that the Lamport clocks still work after the first one.
     for honest in [&b"honest 1"[..], b"honest 2"] {
         for (from, to) in [(1, 0), (0, 1)] {
