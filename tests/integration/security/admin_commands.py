@@ -484,6 +484,17 @@ def revoke_names_the_members_that_lack_the_revocation(cluster):
 
 
 @case
+def revocation_and_rotation_finish_although_a_member_has_just_lost_power(cluster):
+    n1, n2, n3, n4, *doomed = establish(cluster, *["web"] * 5)
+
+    for machine, command in zip(doomed, ["keys -rotate", f"revoke {n4}"], strict=True):
+        before = keyring(n1)
+        cluster.power_off([machine])
+        expect_exit(n1.attempt(command), 0)
+        assert keyring(n1) == keyring(n2) == keyring(n3) != before
+
+
+@case
 def collection_is_refused_on_an_admin_with_a_wrong_clock(cluster):
     n1, n2, _ = establish(cluster, "web", "web")
     import_values(n2, 3, copies=3)

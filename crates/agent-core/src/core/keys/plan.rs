@@ -284,7 +284,7 @@ impl<'a> Plan<'a> {
         }
 
         let mut unknown = excluded.clone();
-        let mut most_alive = 0;
+        let (alive, mut most_alive) = (self.names.len(), 0);
         for (member, result) in results {
             match result {
                 Ok(readiness) => {
@@ -295,11 +295,16 @@ impl<'a> Plan<'a> {
                     let pruned = readiness.exclusion.map(|exclusion| exclusion.excluded).unwrap_or_default();
                     unknown.retain(|name| !readiness.listed.contains(name) && !pruned.contains(name));
                 }
+                // It was down already, and the cluster has found that out during the call.
+                Err(_) if self.serf.member(&member).is_some_and(|it| it.status == Status::Failed) => {
+                    self.names.remove(&member);
+                    self.recipients.retain(|recipient| recipient.name != member);
+                    self.add_failed(&member, faults);
+                }
                 Err(error) => faults.add(&member, format_args!("{error}; {}", self.remedy(&member))),
             }
         }
 
-        let alive = self.names.len();
         if most_alive > alive {
             faults.add_general(format_args!(
                 "members are still joining: this agent lists {alive}, and others up to {most_alive}; run the command \
