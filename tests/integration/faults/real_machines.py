@@ -207,9 +207,11 @@ def clone_neither_announces_nor_removes_its_original(cluster):
 
 
 @case
-def clone_with_an_outdated_key_takes_back_the_registrations(cluster):
+def clone_with_an_outdated_key_gives_up_the_registrations_and_the_drain(cluster):
     original = with_database(cluster)
+    original.command("drain on")
     clone = cluster.clone(original)
+    original.command("drain off")
     cluster.admin.command("keys -rotate")
     cluster.start([clone])
 

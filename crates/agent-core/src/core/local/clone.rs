@@ -11,7 +11,7 @@ use super::handle::LocalNode;
 const WATCH_TIME: Duration = Duration::from_secs(120);
 const PING_PAUSE: Duration = Duration::from_secs(1);
 
-/// Takes back the stored registrations if the former owner of the data directory answers after the join. The search
+/// Takes back the stored registrations and the drain if the former owner of the data directory answers after the join. The search
 /// before the start misses an original that is down or cut off, or that has a newer gossip key.
 pub async fn watch_for_original(serf: Serf, local: LocalNode, name: Name) {
     let mut members = serf.watch_members();
@@ -30,8 +30,8 @@ pub async fn watch_for_original(serf: Serf, local: LocalNode, name: Name) {
         true
     };
     if timeout(WATCH_TIME, search).await == Ok(true) {
-        log::warn!(target: "agent", "the data directory is a clone, because its former owner is running, so the registrations in it are removed: node={name}");
-        local.deregister_restored().await;
+        log::warn!(target: "agent", "the data directory is a clone, because its former owner is running, so its registrations and its drain are removed: node={name}");
+        local.drop_restored().await;
     }
 }
 
