@@ -11,8 +11,8 @@ use super::handle::LocalNode;
 const WATCH_TIME: Duration = Duration::from_secs(120);
 const PING_PAUSE: Duration = Duration::from_secs(1);
 
-/// Takes back the stored registrations and the drain if the former owner of the data directory answers after the join. The search
-/// before the start misses an original that is down or cut off, or that has a newer gossip key.
+/// Removes the inherited registrations and drain if the former owner of the data directory answers after the join. The
+/// search before the start misses an original that is down or cut off, or that has a newer gossip key.
 pub async fn watch_for_original(serf: Serf, local: LocalNode, name: Name) {
     let mut members = serf.watch_members();
     while serf.live_members().len() < 2 {

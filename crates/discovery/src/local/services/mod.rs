@@ -95,6 +95,11 @@ impl Services {
         self.entries.iter().filter(|entry| entry.is_restored).map(|entry| entry.definition.id())
     }
 
+    /// Whether [`Self::restored`] has this ID.
+    pub fn is_restored(&self, id: &str) -> bool {
+        self.entries.get(id).is_some_and(|entry| entry.is_restored)
+    }
+
     /// The name of the service with this ID.
     pub fn name_of(&self, id: &str) -> Option<&str> {
         Some(self.entry(id).ok()?.definition.service.name.as_str())

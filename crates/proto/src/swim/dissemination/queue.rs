@@ -111,7 +111,7 @@ impl Entry {
 #[derive(Debug, Clone, Copy)]
 struct Selected {
     index: u32,
-    /// False if the message came from the recipient, which has the lane or is the only peer.
+    /// False if the message came from the recipient. That completes its lane, or finishes it if there is no other peer.
     is_sent: bool,
 }
 

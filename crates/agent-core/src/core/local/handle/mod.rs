@@ -170,8 +170,7 @@ impl LocalNode {
         for id in ids {
             // A client may register the service while this call waits for its turn.
             let guard = |services: &Services, id: &str| {
-                let is_restored = services.restored().any(|restored| restored == id);
-                if is_restored { Ok(()) } else { Err(RegistryError::Configured(id.to_owned())) }
+                if services.is_restored(id) { Ok(()) } else { Err(RegistryError::Configured(id.to_owned())) }
             };
             let _ = self
                 .request_services(|local, now| Ok(local.deregister(&id, Some(Box::new(guard)), now)))
