@@ -150,7 +150,7 @@ pub struct Gauges {
     pub absent: usize,
     /// Whether the node has stopped waiting for most of its cluster; see [`crate::serf::Config::stale_after`].
     pub possibly_stale: bool,
-    /// Names that a second node has claimed, unless their member has just moved there.
+    /// Names that a second node has claimed recently, unless their member has since moved there or is gone.
     #[doc(hidden)]
     pub disputed_names: usize,
     /// Local health score of the gossip layer. 0 is healthy.

@@ -159,6 +159,45 @@ fn member_returns_at_a_new_address_when_the_silent_old_one_has_failed() {
     });
 }
 
+/// Lets a second node claim the name of node 0 from another address, until node 1 has noticed. Returns that node.
+fn add_twin(sim: &mut Sim) -> NodeIndex {
+    let mut config = Sim::lan(sim.node_count());
+    config.gossip.name = sim.name(0).clone();
+    let twin = sim.add(config).unwrap();
+    sim.join(twin, 1);
+    assert!(sim.until(SECOND, STEP / 100, |sim| disputed_names(sim) == 1));
+    twin
+}
+
+fn disputed_names(sim: &Sim) -> usize {
+    sim.node(1).unwrap().gauges().disputed_names
+}
+
+#[test]
+fn name_is_no_longer_disputed_when_its_member_has_failed() {
+    let sim = &mut formed(0, 3);
+    let twin = add_twin(sim);
+
+    sim.power_off(twin);
+    sim.power_off(0);
+
+    assert!(sim.until(30 * SECOND, SECOND, |sim| is_failed_everywhere(sim, 0)));
+    assert_eq!(disputed_names(sim), 0);
+}
+
+#[test]
+fn name_is_no_longer_disputed_five_minutes_after_its_twin_has_stopped() {
+    let sim = &mut formed(0, 3);
+    let twin = add_twin(sim);
+
+    sim.power_off(twin);
+
+    sim.run(240 * SECOND);
+    assert_eq!(disputed_names(sim), 1);
+    sim.run(120 * SECOND);
+    assert_eq!(disputed_names(sim), 0);
+}
+
 #[test]
 fn node_that_has_missed_a_move_accepts_the_new_address_soon_after_it_sees_it() {
     for seed in 0..SEEDS {

@@ -123,6 +123,7 @@ impl Layer {
             self.disputes.record_move(cx.now(), name, &moved.addr);
         }
         if change.is_departure() {
+            self.disputes.close(name);
             self.queries.stop_waiting_for(cx, name);
             self.requests.stop_waiting_for(cx, name);
             cx.streams.remove_waiting(|message| message.to.name() == name.as_bytes());

@@ -279,7 +279,7 @@ impl Layer {
             cut_off: !self.recovery.silent().is_empty(),
             absent: self.absent_count,
             possibly_stale: self.patience.is_over(),
-            disputed_names: self.disputes.len(),
+            disputed_names: self.disputes.count(self.cx.now()),
             health_score: gossip.health(),
             member_time: self.members.time(),
             event_time: self.events.time(),

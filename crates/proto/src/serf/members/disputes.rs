@@ -7,14 +7,16 @@ use crate::swim::{Address, Instant, Name};
 
 /// Gossip with the old address of a member ends within this time.
 const ECHO_TIME: Duration = Duration::from_secs(60);
+/// A dispute ends this long after the last claim. The second node has probably been stopped or renamed.
+const DISPUTE_TIME: Duration = Duration::from_secs(300);
 /// Most disputes, and most moves, that are remembered.
 const NAMES_MAX: usize = 64;
 
 /// Both lists have the latest entry first.
 #[derive(Debug, Default)]
 pub(crate) struct Disputes {
-    /// The names that a second address has claimed.
-    open: Vec<Name>,
+    /// The names that a second address has claimed, each with the time of the last claim.
+    open: Vec<(Name, Instant)>,
     moves: Vec<Move>,
 }
 
@@ -26,22 +28,28 @@ struct Move {
 }
 
 impl Disputes {
-    /// The number of conflicts that no move has explained.
-    pub(crate) fn len(&self) -> usize {
-        self.open.len()
+    /// The number of recent conflicts that no move has explained.
+    pub(crate) fn count(&self, now: Instant) -> usize {
+        self.open.iter().filter(|(_, at)| now.since(*at) < DISPUTE_TIME).count()
     }
 
     pub(crate) fn record_claim(&mut self, now: Instant, name: &Name, other: &Address) {
         let is_echo =
             |it: &Move| it.name == *name && it.former.same_socket(other) && now.since(it.at) < ECHO_TIME;
-        if !self.open.contains(name) && !self.moves.iter().any(is_echo) {
-            self.open.insert(0, name.clone());
+        if !self.moves.iter().any(is_echo) {
+            self.close(name);
+            self.open.insert(0, (name.clone(), now));
             self.open.truncate(NAMES_MAX);
         }
     }
 
+    /// Ends the dispute about a name, which at most one node still has.
+    pub(crate) fn close(&mut self, name: &Name) {
+        self.open.retain(|(open, _)| open != name);
+    }
+
     pub(crate) fn record_move(&mut self, now: Instant, name: &Name, former: &Address) {
-        self.open.retain(|open| open != name);
+        self.close(name);
         self.moves.insert(0, Move { name: name.clone(), former: former.clone(), at: now });
         self.moves.truncate(NAMES_MAX);
     }
