@@ -1,9 +1,13 @@
 //! Who has written a value, and what it was before.
 
+use std::time::Duration;
+
 use serfdom_proto::serf::state::Write;
 use serfdom_sim::{NodeIndex, Sim};
 
-use crate::state::{MS, SECOND, await_agreement, cluster_with_disks, node, put, write};
+use crate::state::{MS, SECOND, await_agreement, begin_write, cluster_with_disks, node, put, status, write};
+
+const HOUR: Duration = Duration::from_secs(3600);
 
 fn versions(sim: &Sim, at: NodeIndex) -> Vec<String> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -45,4 +49,60 @@ fn keys_of_a_deleted_prefix_have_one_time_and_their_last_values() {
     let [first, second, third] = deleted[..] else { panic!("{deleted:?}") };
     assert!(first.0.time < second.0.time && second.0.time == third.0.time);
     assert_eq!(third.1.value.as_deref(), Some(&b"a/3"[..]));
+}
+
+/// Two nodes that have written and deleted this many keys, and have the old key `k`.
+fn after_deletion_of(keys: usize) -> Sim {
+    let mut sim = cluster_with_disks(2);
+    put(&mut sim, 0, "k", "first");
+    for n in 0..keys {
+        begin_write(&mut sim, 0, Write::put(format!("job/{n}"), "done"));
+    }
+    put(&mut sim, 0, "job/last", "done");
+    await_agreement(&mut sim, 10 * SECOND);
+    write(&mut sim, 0, Write::delete_prefix("job/")).unwrap();
+    await_agreement(&mut sim, 10 * SECOND);
+    sim
+}
+
+/// Sets the clocks to this many days after the start.
+fn set_day(sim: &mut Sim, days: u32) {
+    for at in 0..sim.node_count() {
+        sim.step_clock(at, (days * 24 * HOUR).as_nanos() as i64);
+    }
+    sim.run(10 * SECOND);
+}
+
+/// The number of tombstones of each node, and of the deleted keys that it can bring back.
+fn leftovers(sim: &Sim) -> [(usize, usize); 2] {
+    [0, 1].map(|at| (status(sim, at).deletions, node(sim, at).deleted_values("").unwrap().count()))
+}
+
+#[test]
+fn large_deletion_can_be_undone_for_a_week_and_then_takes_no_room() {
+    let sim = &mut after_deletion_of(10_000);
+    set_day(sim, 6);
+    put(sim, 0, "k", "second");
+    sim.run(HOUR);
+    assert_eq!(leftovers(sim), [(10_001, 10_001); 2]);
+
+    set_day(sim, 8);
+    sim.run(HOUR);
+
+    assert_eq!(leftovers(sim), [(0, 0); 2]);
+    for at in 0..2 {
+        assert_eq!(versions(sim, at), ["second by n0000", "first by n0000"]);
+        let disk = sim.state_disk(at).content();
+        assert_eq!(disk.values.len() + disk.history.len(), 2);
+    }
+}
+
+#[test]
+fn small_deletion_can_be_undone_after_a_year() {
+    let sim = &mut after_deletion_of(100);
+
+    set_day(sim, 365);
+    sim.run(2 * HOUR);
+
+    assert_eq!(leftovers(sim), [(101, 101); 2]);
 }

@@ -435,6 +435,9 @@ impl Replica {
         if let Some(removal) = self.sets.values.drop_collected(cx, is_caught_up) {
             self.store_removal(cx, removal);
         }
+        if let Some(removal) = self.sets.values.expire(cx, table, self.progress(cluster)) {
+            self.store_removal(cx, removal);
+        }
         for record in self.sets.values.take_survey(cx, table) {
             if let Some((peer, id)) = self.sets.values.ask_for_date(cx, table, record.name()) {
                 self.send_digests(cx, peer, id);

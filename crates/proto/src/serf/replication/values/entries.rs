@@ -1,6 +1,7 @@
 //! The entries of the shared values, their former versions, and the rules by which they are admitted.
 
 use alloc::vec::Vec;
+use core::ptr;
 use core::time::Duration;
 
 use crate::serf::context::Context;
@@ -154,6 +155,24 @@ impl Entries {
         if cx.verifier.is_some() {
             self.review_values(cx, |_| true);
         }
+    }
+
+    /// Drops the versions that were replaced up to a stamp, if there are more than `tolerated`. Returns whether it did.
+    pub(super) fn drop_versions_replaced_until(&mut self, until: u64, tolerated: usize) -> bool {
+        let is_kept = |version: &&Entry| {
+            let former = self.history.of(&version.key).take_while(|newer| !ptr::eq(*newer, *version));
+            let successor = former.last().or_else(|| self.store.get(version.key.as_bytes()));
+            successor.unwrap_or(version).stamp > until
+        };
+        let kept: Vec<&Entry> = self.history.iter().filter(is_kept).collect();
+        if self.history.len() - kept.len() <= tolerated {
+            return false;
+        }
+
+        let mut history = History::default();
+        kept.into_iter().for_each(|version| history.add(version.clone()));
+        self.history = history;
+        true
     }
 
     /// Removes the entries of these keys. Returns those that had a value.

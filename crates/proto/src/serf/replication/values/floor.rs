@@ -63,6 +63,10 @@ pub(crate) struct Removal {
 }
 
 impl Removal {
+    pub(super) fn of_history() -> Self {
+        Self { dropped: Vec::new(), reason: "they are old" }
+    }
+
     pub(crate) fn log(&self, cx: &mut Context, is_saved: bool) {
         let Self { dropped, reason } = self;
         let count = dropped.len();
@@ -122,8 +126,7 @@ impl Values {
         }
         self.reviews.next = Some(cx.now() + REVIEW_INTERVAL);
 
-        self.follow_size(cx, table);
-        if !self.rounds.may_begin(cx.now()) || self.find_own_obstacle(cx, table, progress).is_some() {
+        if !self.may_begin_round(cx, table, progress) {
             return;
         }
         if must_settle {
@@ -133,6 +136,11 @@ impl Values {
         {
             self.rounds.begin(cx, &self.kinship, until, None);
         }
+    }
+
+    pub(super) fn may_begin_round(&mut self, cx: &Context, table: &Table, progress: Progress) -> bool {
+        self.follow_size(cx, table);
+        self.rounds.may_begin(cx.now()) && self.find_own_obstacle(cx, table, progress).is_none()
     }
 
     /// The stamp up to which deletions may be forgotten now, if that is above the floor.

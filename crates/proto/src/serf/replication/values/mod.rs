@@ -1,7 +1,7 @@
 //! The shared values: their entries, the cluster that they belong to, and the waits for their copies.
 //!
-//! This file has the start, the writes and the end. `exchange` handles what peers send, `floor` removes entries, and
-//! `status` reports.
+//! This file has the start, the writes and the end. `exchange` handles what peers send, `floor` and `expiry` remove
+//! entries, and `status` reports.
 
 mod arrivals;
 mod clocks;
@@ -9,6 +9,7 @@ mod comparison;
 mod copies;
 pub(super) mod entries;
 mod exchange;
+mod expiry;
 pub(super) mod floor;
 mod handover;
 pub(super) mod kinship;
@@ -79,6 +80,8 @@ pub(super) struct Values {
     brought: floor::KeysBeforeJoin,
     reunion: reunion::Reunion,
     reviews: floor::UpkeepTimers,
+    /// The next look for old versions and tombstones. `None` while there are few.
+    next_expiry: Option<Instant>,
     /// Whether the disk is known to lack values. Even a node without a cluster then needs a peer or an operator.
     has_gaps: bool,
     /// Whether the disk shows that this node has caught up with a cluster before, and how large that was.
@@ -188,6 +191,7 @@ impl Values {
             self.handover.next_deadline(),
             self.rounds.next_deadline(),
             self.reviews.next(),
+            self.next_expiry,
         ];
         deadlines.into_iter().flatten().min()
     }

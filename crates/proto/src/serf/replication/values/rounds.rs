@@ -261,6 +261,10 @@ pub(super) fn has_many_deletions(cx: &Context, values: &Store) -> bool {
 
 /// Whether enough deletions are old enough for a round.
 pub(super) fn is_worthwhile(values: &Store, until: u64) -> bool {
-    let old = values.index().iter().filter(|entry| entry.is_deleted && entry.stamp <= until).count();
-    old > values.usage().deletions / WORTHWHILE_PART
+    deletions_until(values, until) > values.usage().deletions / WORTHWHILE_PART
+}
+
+/// The number of deletions up to a stamp.
+pub(super) fn deletions_until(values: &Store, until: u64) -> usize {
+    values.index().iter().filter(|entry| entry.is_deleted && entry.stamp <= until).count()
 }
