@@ -96,3 +96,22 @@ fn write_that_overfills_one_part_changes_none() {
     assert!(matches!(result, Err(StateError::MemberStateTooLarge { .. })));
     assert!(node(sim, 0).local_state().is_empty());
 }
+
+#[test]
+fn changes_in_flight_rarely_begin_a_repair() {
+    let sim = &mut cluster(3);
+    set(sim, 0, 0..100);
+    await_agreement(sim, 3 * SECOND);
+    sim.run(10 * SECOND);
+    let before = repairs(sim);
+
+    // About every fifth digest crosses a change.
+    for number in 100..10_000 {
+        write(sim, 0, Write::member_state_parts([(1, "k".into(), Some(format!("{number}").into()))]))
+            .unwrap();
+        sim.run(4 * MS);
+    }
+
+    assert!(repairs(sim) - before <= 20, "{} repairs for 120 probes", repairs(sim) - before);
+    await_agreement(sim, 100 * MS);
+}

@@ -58,7 +58,8 @@ impl Synchronizer {
 
     /// Ends the requests that have timed out, and begins the fetches that are due.
     pub(super) fn advance(&mut self, cx: &mut Context, table: &Table, sets: &Sets) {
-        for repairs in &mut self.repairs {
+        for (set, repairs) in Set::ALL.into_iter().zip(&mut self.repairs) {
+            repairs.follow_digest(cx.now(), sets.digest(set));
             if cx.is_due(repairs.due()) {
                 repairs.abort(cx);
             }
@@ -219,7 +220,7 @@ impl Synchronizer {
         let is_one_of_many = cx.strain.is_surge && source.is_behind && set != Set::Values;
         let is_urgent = (!self.catch_up.is_caught_up(set) && !is_one_of_many) || source.new_floor > 0;
         let must_yield = cx.enforces_roles() && !is_urgent && repairs.must_yield(cx, &source.peer);
-        if must_yield || !repairs.may_begin(cx, is_urgent) {
+        if must_yield || !repairs.may_begin(cx, is_urgent) || (!is_urgent && repairs.excuses_difference(cx)) {
             return;
         }
         if cx.strain.is_surge && set == Set::MemberStates {

@@ -32,6 +32,11 @@ const TIMEOUTS_MAX: u32 = 6;
 /// For this many probe intervals after a pause, a source without news leaves the next repair to another peer.
 const YIELDED_PROBES: u32 = 5;
 
+/// For this fraction of the probe timeout after a change, gossip may still be carrying it.
+const IN_FLIGHT_PART: u32 = 10;
+/// Most differences in a row that are put down to changes in flight. Under constant changes, a lost one is repaired after them.
+const EXCUSED_MAX: u32 = 4;
+
 /// The repairs of one set.
 #[derive(Debug)]
 pub(super) struct Repairs {
@@ -48,6 +53,10 @@ pub(super) struct Repairs {
     has_waiting_peer: bool,
     /// The number of joins when the last repair began.
     joins: u64,
+    /// The digest of the set, and since when it has been the same.
+    digest: (u64, Instant),
+    /// The differences that were put down to changes in flight, since the last agreement or repair.
+    excused: u32,
 }
 
 #[derive(Debug)]
@@ -119,6 +128,8 @@ impl Repairs {
             last_source: None,
             has_waiting_peer: false,
             joins: 0,
+            digest: (0, Instant::ZERO),
+            excused: 0,
         }
     }
 
@@ -126,6 +137,22 @@ impl Repairs {
     pub(super) fn may_begin(&self, cx: &Context, is_urgent: bool) -> bool {
         let is_pausing = self.last_end.is_some_and(|end| cx.now().since(end) < self.pause(cx));
         self.running.is_none() && (is_urgent || !is_pausing)
+    }
+
+    pub(super) fn follow_digest(&mut self, now: Instant, digest: u64) {
+        if self.digest.0 != digest {
+            self.digest = (digest, now);
+        }
+    }
+
+    /// Records a difference, and returns whether gossip is probably about to end it. A repair would fetch the whole state
+    /// of a member, which can be a hundred times as large as its change.
+    pub(super) fn excuses_difference(&mut self, cx: &Context) -> bool {
+        let is_in_flight = cx.now().since(self.digest.1) < cx.config().gossip.probe_timeout / IN_FLIGHT_PART;
+        let is_excused =
+            is_in_flight && self.excused < EXCUSED_MAX && matches!(self.set, Set::MemberStates | Set::Parts);
+        self.excused += u32::from(is_excused);
+        is_excused
     }
 
     /// Records a peer whose digest differs, and returns whether it must let another one go first. A stolen member can
@@ -180,6 +207,7 @@ impl Repairs {
     /// Records that a peer has the same digest, so no lasting cause makes digests differ.
     pub(super) fn record_agreement(&mut self) {
         self.fruitless = 0;
+        self.excused = 0;
         self.unanswered_since = None;
     }
 
@@ -205,6 +233,7 @@ impl Repairs {
         cx.stats.state_repairs += 1;
         self.last_source.clone_from(&source.peer.name);
         self.has_waiting_peer = false;
+        self.excused = 0;
         self.unanswered_since.get_or_insert_with(|| cx.now());
         self.joins = cx.stats.joins;
 
