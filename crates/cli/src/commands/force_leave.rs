@@ -12,8 +12,8 @@ pub(crate) const COMMAND: Command = Command {
     usage: "[options] NODE",
     about: "Tell the cluster that a failed node is gone for good, so the other members mark it as left and \
         stop trying to reach it. Otherwise they list it as failed for 24 hours by default.\n\
-        A node that is still running will simply come back. To lock it out, use `serf keys -rotate \
-        -exclude=NODE`.",
+        A node that is still running will simply come back. To lock it out, use `serf revoke NODE` if it has an \
+        invitation, or else `serf keys -rotate -exclude=NODE`.",
     flags: &[
         FORMAT,
         Flag::switch("prune").help("Also remove the node from the member list right away."),

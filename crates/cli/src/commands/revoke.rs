@@ -18,14 +18,14 @@ pub(crate) const COMMAND: Command = Command {
     name: "revoke",
     synopsis: "Ends the rights of a machine",
     usage: "NAME|ID [options]",
-    about: "Revoke the invitation with this name or ID for good, and replace the gossip key so that the machine can no \
+    about: "Revoke the invitation with this name or ID for good, and replace the encryption key so that the machine can no \
         longer read or change anything. Members that are down fetch the new key when they return.\n\
         The values that the machine wrote are kept. The command lists their keys so that you can check them.\n\
         Run this on a member with the role admin. If it is interrupted, `serf status` says so, and any admin can \
         finish it by running it again.",
     has_trailing_flags: true,
     flags: &[
-        Flag::switch("keep-key").help("Keep the gossip key. Use this for a machine that you have wiped."),
+        Flag::switch("keep-key").help("Keep the encryption key. Use this for a machine that you have wiped."),
         Flag::switch("force").help(
             "Revoke a group with live members or an unknown ID, or shut out members that have no invitation.",
         ),

@@ -14,10 +14,11 @@ pub(crate) const COMMAND: Command = Command {
     about: "Show or change the encryption keys of all agents of a cluster. Agents decrypt with any of their keys and \
         encrypt with the primary key.\n\
         -rotate replaces the key: it generates one, installs it, makes it the primary key, and removes all others. It \
-        changes nothing if a member has failed, does not respond, or has no keyring file. The agent does the work, \
+        changes nothing if a member does not respond, has no keyring file, or has failed and could not fetch the key \
+        with an invitation. The agent does the work, \
         and continues if the command is interrupted. If it stops with an error, run the command again.\n\
         With -exclude, each other member receives the key directly, and the excluded ones are removed from the \
-        cluster. All members that stay must be agents of this version of Serfdom.\n\
+        cluster. All members that stay must be agents of Serfdom, or embedded nodes with the feature `trust`.\n\
         -install, -use and -remove are the single steps, in this order. Each can be repeated safely.\n\
         The exit code is 0 only if every node answered and none reported an error.\n\
         After a change, warnings on standard error name the members that have missed it because they have failed or \

@@ -27,7 +27,7 @@ pub(crate) const COMMAND: Command = Command {
     has_trailing_flags: true,
     handles_data: true,
     flags: &[
-        Flag::switch("new").help("Start a new cluster with a new gossip key. This needs no agent."),
+        Flag::switch("new").help("Start a new cluster with a new encryption key. This needs no agent."),
         JOIN,
         BIND,
         OUT,

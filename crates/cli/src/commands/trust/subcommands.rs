@@ -11,7 +11,7 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         synopsis: "Create the admin key and the first invitation",
         forms: &["NAME"],
         about: "Create the admin key, and invite the machine NAME with the role admin. Add -new to start a new \
-            cluster. Without it, the invitation gets the gossip key of the running agent.\n\
+            cluster. Without it, the invitation gets the encryption key of the running agent.\n\
             Keep a copy of the admin key somewhere safe, because you can't invite or revoke a machine without it.",
         flags: &["new", "join", "bind", "out"],
         failure: "The admin key or the output file already exists, or the cluster has an admin key.",
