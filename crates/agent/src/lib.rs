@@ -58,7 +58,8 @@ pub mod catalog {
 pub mod command_line {
     //! What the program `serf` shares with the agent. Other programs have no use for it.
 
-    pub use serfdom::proto::trees::{CollectTree, Tree};
+    pub use serfdom::proto::trees::{CollectTree, Tree, sort_by, sort_by_key};
+    pub use serfdom::proto::vec_map::{VecMap, VecSet};
     pub use serfdom_agent_core::core::data_dir::check_data_dir;
     pub use serfdom_agent_core::core::rendering::check_templates;
     pub use serfdom_config::tokens::token_entry;

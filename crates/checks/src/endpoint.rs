@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serfdom_client::{AddressError, split_host_port};
+use serfdom_support::task::spawn;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -66,7 +67,7 @@ impl Endpoint {
     pub(crate) async fn attempt(&self) -> Result<(), AttemptError> {
         let stream = self.open(Protocol::Unknown).await?;
         if self.tls.is_some() {
-            tokio::spawn(close(stream));
+            spawn(close(stream));
         }
         Ok(())
     }

@@ -14,8 +14,9 @@ use serfdom::Closed;
 use serfdom::duration::GoDuration;
 use serfdom_agent_core::core::Core;
 use serfdom_agent_core::telemetry::Telemetry;
+use serfdom_support::task::{spawn, unblock};
 use tokio::sync::{Mutex, SemaphorePermit};
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use crate::answer::{Answer, Indexed};
@@ -108,7 +109,7 @@ impl<S: Source> Results<S> {
         let open = OpenQuery::new(cx)?;
         if !table.has_follower {
             table.has_follower = true;
-            tokio::spawn(follow(self.0.clone(), cx.core().clone()));
+            spawn(follow(self.0.clone(), cx.core().clone()));
         }
         drop((table, result));
 
@@ -161,7 +162,7 @@ impl<S: Source> Table<S> {
             S::answer(&state, query, basis)?
         } else {
             let query = query.clone();
-            spawn_blocking(move || S::answer(&state, &query, basis)).await.map_err(server_error)??
+            unblock(move || S::answer(&state, &query, basis)).await.map_err(server_error)??
         };
 
         self.indexes.set(query, url_length, result.clone());

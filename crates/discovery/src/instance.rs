@@ -1,9 +1,9 @@
 //! An instance: a service together with its member. Both decide whether it receives traffic.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serfdom_proto::serf::Status;
+use serfdom_proto::vec_map::VecMap;
 
 use crate::health::HealthStatus::{self, Drained, Failed, Failing, Leaving, Passing, Unreachable};
 use crate::node::Node;
@@ -74,7 +74,7 @@ pub fn withdraw_unreachable(selection: &mut [Instance<'_>]) {
         return;
     }
 
-    let mut by_service = BTreeMap::<String, Vec<usize>>::new();
+    let mut by_service = VecMap::<String, Vec<usize>>::new();
     for (at, instance) in selection.iter().enumerate().filter(|(_, instance)| instance.is_in_service()) {
         by_service.entry(instance.service.lower_name()).or_default().push(at);
     }

@@ -1,11 +1,10 @@
 //! Where the agent is, and which members are local to it.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::is_site_name;
-use serfdom_proto::trees::CollectTree;
+use serfdom_proto::vec_map::VecMap;
 
 use crate::instance::Instance;
 use crate::node::Node;
@@ -123,7 +122,7 @@ impl Locality {
 
     /// Like [`Self::group_in_use`], for the smallest group of each instance that counts.
     pub fn first_sufficient(&self, groups: impl IntoIterator<Item = Group>) -> Group {
-        let mut counts = BTreeMap::<Group, usize>::new();
+        let mut counts = VecMap::<Group, usize>::new();
         for group in groups {
             *counts.entry(group).or_default() += 1;
         }
@@ -144,12 +143,12 @@ impl Locality {
             return;
         }
 
-        let mut in_service = BTreeMap::<String, Vec<&Node>>::new();
+        let mut in_service = VecMap::<String, Vec<&Node>>::new();
         for instance in selection.iter().filter(|instance| instance.is_in_service()) {
             in_service.entry(instance.service.lower_name()).or_default().push(instance.node);
         }
-        let in_use: BTreeMap<String, Group> =
-            in_service.into_iter().map(|(name, nodes)| (name, self.group_in_use(nodes))).collect_tree();
+        let in_use: VecMap<String, Group> =
+            in_service.into_iter().map(|(name, nodes)| (name, self.group_in_use(nodes))).collect();
 
         selection.retain(|instance| {
             let group = in_use.get(&instance.service.lower_name());

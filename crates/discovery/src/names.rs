@@ -2,6 +2,8 @@
 
 use std::collections::HashSet;
 
+use serfdom_proto::trees::sort_by;
+
 /// Maximum length of a DNS label in bytes (RFC 1035, section 2.3.4).
 pub const LABEL_MAX: usize = 63;
 /// Maximum length of an encoded DNS name in bytes.
@@ -69,7 +71,7 @@ pub struct Candidate<'a> {
 /// Replaces the host names that conflict. Node names may differ only in case, but host names may not.
 pub fn make_unique(mut candidates: Vec<Candidate<'_>>) {
     // Live members keep their names first, then those in lower case.
-    candidates.sort_by(|a, b| b.is_alive.cmp(&a.is_alive).then_with(|| b.hostname.cmp(&a.hostname)));
+    sort_by(&mut candidates, |a, b| b.is_alive.cmp(&a.is_alive).then_with(|| b.hostname.cmp(&a.hostname)));
 
     let mut taken = HashSet::new();
     let mut conflicts = 0_u64;

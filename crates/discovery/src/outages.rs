@@ -1,11 +1,11 @@
 //! The members that are unreachable, and the guard that limits how many of them leave a selection.
 
-use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::Cause;
-use serfdom_proto::trees::CollectTree;
+use serfdom_proto::trees::sort_by;
+use serfdom_proto::vec_map::VecSet;
 
 /// The name of [`Cause::Site`] in the records of an agent.
 const SITE_CAUSE: &str = "site";
@@ -42,7 +42,7 @@ impl Outage {
 /// has the order of the names.
 ///
 /// The members of a lost site do not count. They all leave, unless the selection has no others.
-pub fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>)>) -> BTreeSet<T> {
+pub fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>)>) -> VecSet<T> {
     let mut size = 0;
     let mut unreachable = Vec::new();
     let mut in_lost_sites = Vec::new();
@@ -59,15 +59,15 @@ pub fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>)>) -> 
     }
 
     if size == 0 {
-        return BTreeSet::new();
+        return VecSet::new();
     }
 
     let limit = size / 2;
     if unreachable.len() > limit {
-        unreachable.select_nth_unstable(limit);
+        sort_by(&mut unreachable, Ord::cmp);
         unreachable.truncate(limit);
     }
-    unreachable.into_iter().map(|(_, member)| member).chain(in_lost_sites).collect_tree()
+    unreachable.into_iter().map(|(_, member)| member).chain(in_lost_sites).collect()
 }
 
 #[cfg(test)]

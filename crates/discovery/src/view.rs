@@ -1,10 +1,10 @@
 //! Keeps a catalog up to date with the members of a node. It decodes only the services that have changed.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serfdom_proto::serf::Readiness;
 use serfdom_proto::swim::Name;
+use serfdom_proto::vec_map::VecMap;
 
 use crate::catalog::{Catalog, Editor};
 use crate::locality::Locality;
@@ -16,7 +16,7 @@ use crate::service::announcement::{AnnouncedState, Problem, Problems};
 pub struct View {
     editor: Editor,
     /// Empty states are left out.
-    applied: BTreeMap<Name, Applied>,
+    applied: VecMap<Name, Applied>,
 }
 
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ struct Applied {
 impl View {
     /// An empty view for the node with this name.
     pub fn new(local: String) -> Self {
-        Self { editor: Editor::new(local), applied: BTreeMap::new() }
+        Self { editor: Editor::new(local), applied: VecMap::new() }
     }
 
     /// The catalog with all changes so far. It is the same `Arc` until the next change.
@@ -71,6 +71,8 @@ impl View {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use serfdom_proto::serf::trust::{Right, Role};
     use serfdom_proto::swim::Rng;
 

@@ -34,6 +34,7 @@
 
 extern crate alloc;
 
+mod outlined;
 mod prelude;
 mod sealed;
 pub mod serf;

@@ -1,6 +1,5 @@
 //! The variables and functions that describe the cluster to a template.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -8,7 +7,8 @@ use minijinja::ErrorKind::{InvalidOperation, UndefinedError};
 use minijinja::value::{Kwargs, Rest, ValueKind, ValueOrKwargs};
 use minijinja::{Error, State, Value};
 use serde::{Deserialize, Serialize};
-use serfdom::proto::trees::CollectTree;
+use serfdom::proto::trees::sort_by_key;
+use serfdom::proto::vec_map::VecMap;
 use serfdom_discovery::catalog::{RoundTrips, round_trip};
 use serfdom_discovery::locality::{Group, Locality};
 use serfdom_discovery::outages::withdrawn;
@@ -43,7 +43,7 @@ struct Functions {
     is_trial: bool,
     members: OnceLock<Result<Vec<Arc<Member>>, String>>,
     /// The results of the other queries. `None` for a missing key.
-    results: Mutex<BTreeMap<Query, Option<Value>>>,
+    results: Mutex<VecMap<Query, Option<Value>>>,
 }
 
 pub(crate) fn context(
@@ -261,7 +261,7 @@ fn rtt(value: &Value) -> Result<Value, Error> {
 }
 
 fn nearest(mut list: Vec<Value>) -> Vec<Value> {
-    list.sort_by_cached_key(|item| round_trip_to(item).unwrap_or(Duration::MAX));
+    sort_by_key(&mut list, |item| round_trip_to(item).unwrap_or(Duration::MAX));
     list
 }
 
@@ -274,7 +274,7 @@ fn only_local(locality: &Locality, list: &Value) -> Result<Vec<Value>, Error> {
     }
 
     let mut items = Vec::new();
-    let mut passing = BTreeMap::<String, Vec<Group>>::new();
+    let mut passing = VecMap::<String, Vec<Group>>::new();
     for item in list.try_iter()? {
         let place = placement(&item, locality).ok_or_else(wrong_argument)?;
         if place.is_passing {
@@ -283,10 +283,8 @@ fn only_local(locality: &Locality, list: &Value) -> Result<Vec<Value>, Error> {
         items.push((item, place));
     }
 
-    let in_use: BTreeMap<String, Group> = passing
-        .into_iter()
-        .map(|(service, groups)| (service, locality.first_sufficient(groups)))
-        .collect_tree();
+    let in_use: VecMap<String, Group> =
+        passing.into_iter().map(|(service, groups)| (service, locality.first_sufficient(groups))).collect();
     items.retain(|(_, place)| in_use.get(&place.service).is_none_or(|group| place.group <= *group));
     Ok(items.into_iter().map(|(item, _)| item).collect())
 }

@@ -48,8 +48,8 @@ use serfdom_discovery::names::validate_name;
 use serfdom_discovery::selector::Selector;
 use serfdom_discovery::service::SERVICE_TAG;
 use serfdom_support::files::FileError;
+use serfdom_support::task::unblock;
 use serfdom_support::{duration_text, shell};
-use tokio::task::spawn_blocking;
 
 pub use self::access::{WRITE_REMEDY, access_problem};
 use self::engine::Source;
@@ -288,7 +288,7 @@ impl Template {
         let round_trips = round_trips.transpose().map_err(unreadable)?.unwrap_or_default();
 
         let needs = self.needs.clone();
-        let rendered = spawn_blocking(move || {
+        let rendered = unblock(move || {
             for (selector, needed) in needs {
                 let found = snapshot.count(&selector).map_err(TemplateError::Render)?;
                 if found < needed {
@@ -406,7 +406,7 @@ impl Template {
         work: impl FnOnce(&Path) -> Result<T, FileError> + Send + 'static,
     ) -> Result<T, TemplateError> {
         let to = PathBuf::from(&self.settings.to);
-        let done = spawn_blocking(move || work(&to).map_err(|error| error.to_string())).await;
+        let done = unblock(move || work(&to).map_err(|error| error.to_string())).await;
         done.unwrap_or_else(|panic| Err(panic.to_string())).map_err(TemplateError::Write)
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
+use serfdom::proto::trees::CollectTree;
 use serfdom_client::{Pairs, message};
 use serfdom_discovery::outages::{Outage, Rank, withdrawn};
 
@@ -54,7 +55,7 @@ impl Outages {
         if self.is_empty() {
             return BTreeSet::new();
         }
-        withdrawn(selection.into_iter().map(|name| (name, self.rank(name))))
+        withdrawn(selection.into_iter().map(|name| (name, self.rank(name)))).collect_tree()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

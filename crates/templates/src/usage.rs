@@ -1,10 +1,10 @@
 //! What templates have used of their cluster. Other changes then neither cause nor delay an update.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use serfdom::proto::vec_map::VecSet;
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::instance::Instance;
 use serfdom_discovery::node::Node;
@@ -17,7 +17,7 @@ const BYTES_MAX: usize = 256 << 10;
 /// The queries of all renderings so far.
 #[derive(Default)]
 pub struct Usage {
-    queries: Mutex<BTreeSet<Query>>,
+    queries: Mutex<VecSet<Query>>,
     renderings: AtomicUsize,
     bytes: AtomicUsize,
     /// The catalog of the last rendering, until the next comparison.
@@ -94,7 +94,7 @@ impl Usage {
         self.bytes.load(SeqCst) >= BYTES_MAX || queries.iter().any(is_affected)
     }
 
-    fn queries(&self) -> MutexGuard<'_, BTreeSet<Query>> {
+    fn queries(&self) -> MutexGuard<'_, VecSet<Query>> {
         self.queries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use serfdom::Status;
-use serfdom::proto::trees::CollectTree;
+use serfdom::proto::trees::{CollectTree, sort_by};
 use serfdom_client::message::{Member, parse_status};
 use serfdom_discovery::health::{Verdict, verdict_of_tags};
 use serfdom_discovery::names::{Candidate, hostname_of, make_unique};
@@ -65,7 +65,7 @@ impl Catalog {
     pub fn new(local: String, members: impl IntoIterator<Item = Member>, awaits_join: bool) -> Self {
         let mut entries: Vec<_> =
             members.into_iter().filter_map(|member| Entry::of_record(&member)).collect();
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        sort_by(&mut entries, |a, b| a.name.cmp(&b.name));
 
         let candidates = entries.iter_mut().map(|entry| Candidate {
             is_alive: entry.status() == Status::Alive,

@@ -1,8 +1,7 @@
 //! Lists the checks and drains of members. It reads the member states directly: the catalog would keep its memory
 //! after the request, and does not exist before the join.
 
-use std::collections::BTreeMap;
-
+use serfdom::proto::vec_map::VecMap;
 use serfdom::{Member, Name, Status};
 use serfdom_client::remote::health::{HealthItem, HealthStatus};
 use serfdom_discovery::health::verdict_of_meta;
@@ -59,7 +58,7 @@ impl Core {
 
         let members = self.members();
         // Until the node has the states of its cluster, the tags count alone.
-        let mut states = BTreeMap::new();
+        let mut states = VecMap::new();
         for (member, state) in self.serf.member_states().list().unwrap_or_default() {
             states.extend(with_role(&self.serf, &member.name, state).map(|state| (member.name, state)));
         }

@@ -6,7 +6,7 @@ use std::iter;
 use base64ct::{Base64, Encoding};
 use serfdom::proto::serf::trust::covers_name;
 use serfdom::proto::serf::{PROTOCOL_VERSION_MAX, Readiness};
-use serfdom::proto::trees::CollectTree;
+use serfdom::proto::trees::{CollectTree, sort_by};
 use serfdom::proto::wire::tags::encode_pairs;
 use serfdom::trust::{Role, TrustError};
 use serfdom::{Member, Name, Serf, Status};
@@ -153,7 +153,7 @@ impl Core {
         let mut counts =
             peers::call_all::<usize>(&self.serf, name::TRUST_UNSIGNED, requests, CONFIRMATION_TIMEOUT).await;
         counts.retain(|(_, count)| !matches!(count, Ok(0)));
-        counts.sort_by(|(a, _), (b, _)| a.cmp(b));
+        sort_by(&mut counts, |(a, _), (b, _)| a.cmp(b));
 
         let status = Status::Alive.to_string();
         let listed = |(peer, _): (Name, _)| document::Member {

@@ -10,7 +10,6 @@ pub(crate) mod templates;
 mod trust;
 mod values;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind::ConnectionRefused;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,7 +17,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use serfdom::proto::trees::CollectTree;
+use serfdom::proto::trees::{sort_by, sort_by_key};
+use serfdom::proto::vec_map::{VecMap, VecSet};
 use serfdom::transport::advertise::interfaces;
 use serfdom::{Address, Peer, Serf, Status};
 use serfdom_client::message::{DoctorResponse, Finding};
@@ -28,9 +28,9 @@ use serfdom_config::seeds::JoinList;
 use serfdom_config::{Config, HostNames};
 use serfdom_discovery::locality::Locality;
 use serfdom_proto::wire::Malformed::{EncryptionNotConfigured, EncryptionRequired, NoMatchingKey};
+use serfdom_support::task::unblock;
 use serfdom_support::text::logged_name;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 
 use self::known::Observations;
 use self::probe::TcpFailure::{Closed, Connect, Silent, Unreadable};
@@ -73,10 +73,10 @@ pub(crate) struct Doctor {
     /// A reload changes these.
     retry_join: watch::Receiver<JoinList>,
     /// The other live members by name.
-    members: BTreeMap<Vec<u8>, Node>,
+    members: VecMap<Vec<u8>, Node>,
     failed: Vec<Node>,
     /// The names of the members of lost sites. They are probed only on request.
-    lost: BTreeSet<Vec<u8>>,
+    lost: VecSet<Vec<u8>>,
     /// The local node, if it runs in this process.
     serf: Option<Serf>,
 }
@@ -169,7 +169,7 @@ pub(crate) async fn examine(
 /// Chooses at most [`PEERS_MAX`] nodes at random, so that repeated runs cover a large cluster.
 fn sample<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> impl Iterator<Item = &'a Node> {
     let (mut nodes, random) = (Vec::from_iter(nodes), RandomState::new());
-    nodes.sort_by_cached_key(|node| random.hash_one(node));
+    sort_by_key(&mut nodes, |node| random.hash_one(node));
     nodes.into_iter().take(PEERS_MAX)
 }
 
@@ -187,16 +187,16 @@ impl Doctor {
             keyring_file: config.settings.keyring_file.clone(),
             start_join: config.settings.start_join.clone(),
             retry_join,
-            members: BTreeMap::new(),
+            members: VecMap::new(),
             failed: Vec::new(),
-            lost: BTreeSet::new(),
+            lost: VecSet::new(),
             serf: None,
         }
     }
 
     /// Takes the live members, among them the local node with its advertised address.
     fn set_members(&mut self, live: Vec<Node>) {
-        self.members = live.into_iter().map(|node| (node.name.clone(), node)).collect_tree();
+        self.members = live.into_iter().map(|node| (node.name.clone(), node)).collect();
         self.local = self.members.remove(&self.local.name).unwrap_or_else(|| self.local.clone());
     }
 
@@ -245,7 +245,7 @@ impl Doctor {
             }
             findings.extend(faults.iter().map(|fault| fault.finding(&peer.name, peer.address)));
         }
-        findings.sort_by(|a, b| (&a.node, &a.address).cmp(&(&b.node, &b.address)));
+        sort_by(&mut findings, |a, b| (&a.node, &a.address).cmp(&(&b.node, &b.address)));
         DoctorResponse { examined: peers.len() as u64, findings, skipped }
     }
 
@@ -276,7 +276,7 @@ impl Doctor {
             return Ok(member.clone());
         }
         let (host, port) = (text.rsplit('/').next().unwrap_or_default().to_owned(), self.prober.bind.port());
-        let found = spawn_blocking(move || resolve(&host, Some(port), HostNames::Resolve)).await;
+        let found = unblock(move || resolve(&host, Some(port), HostNames::Resolve)).await;
         let found = found.map_or_else(|panic| Err(panic.to_string()), |it| it.map_err(|e| e.to_string()));
         let address = found.map_err(|error| Fault::InvalidAddress { error }.finding(b"", text))?;
         Ok(self.member_at(address).cloned().unwrap_or(Node { name: Vec::new(), address }))

@@ -1,8 +1,7 @@
 //! The findings about sites. They need no probes: the member list has the tags.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serfdom::proto::serf::is_site_name;
+use serfdom::proto::vec_map::{VecMap, VecSet};
 use serfdom::{Member, Status};
 use serfdom_client::remote::problems::Problem;
 use serfdom_discovery::locality::{Locality, SITE_TAG};
@@ -19,7 +18,7 @@ pub(super) struct SiteReport {
     /// At most [`PEERS_MAX`] live members without a valid site.
     pub(super) findings: Vec<Problem>,
     /// The names of the live and failed members of lost sites.
-    pub(super) lost_members: BTreeSet<Vec<u8>>,
+    pub(super) lost_members: VecSet<Vec<u8>>,
 }
 
 impl SiteReport {
@@ -27,7 +26,7 @@ impl SiteReport {
         let mut report = Self::default();
         let Some(own) = &locality.site else { return report };
 
-        let mut by_site = BTreeMap::<String, Vec<&Member>>::new();
+        let mut by_site = VecMap::<String, Vec<&Member>>::new();
         for member in members.iter().filter(|member| member.status != Status::Left) {
             match site_of(member, own) {
                 Ok(site) => by_site.entry(site).or_default().push(member),
@@ -86,7 +85,7 @@ mod tests {
         let report = report(Some("ams"), &["fra"], &members, &["fra"]);
 
         assert_eq!(report.faults, [Fault::SiteLost { site: "fra".into(), members: 2, example: "b".into() }]);
-        assert_eq!(report.lost_members, BTreeSet::from([b"b".to_vec(), b"c".to_vec()]));
+        assert_eq!(report.lost_members, VecSet::from([b"b".to_vec(), b"c".to_vec()]));
         assert!(report.findings.is_empty());
     }
 

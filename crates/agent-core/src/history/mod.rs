@@ -21,14 +21,15 @@ mod trust;
 mod values;
 mod writer;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::OptionFuture;
 use serfdom::proto::serf::Readiness;
-use serfdom::proto::trees::CollectTree;
+use serfdom::proto::trees::sort_by_key;
+use serfdom::proto::vec_map::{VecMap, VecSet};
 use serfdom::{Condition, Member, Name, Serf, Status, TransitionObserver};
 use serfdom_client::message::HistoryResponse;
 use serfdom_discovery::history::action::micros;
@@ -43,6 +44,7 @@ use serfdom_discovery::history::reports::merge_observations;
 use serfdom_discovery::history::restored::Restored;
 use serfdom_discovery::history::sites::Sites;
 use serfdom_discovery::service::announcement::{AnnouncedState, Announcement};
+use serfdom_support::task::spawn;
 use serfdom_support::text::quote;
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -96,14 +98,14 @@ struct State {
     restored: Restored,
     sites: Sites,
     /// The members that a key rotation is about to remove.
-    excluded: BTreeSet<Name>,
+    excluded: VecSet<Name>,
     /// The latest error of each check of this node, by name.
-    check_errors: BTreeMap<Name, String>,
+    check_errors: VecMap<Name, String>,
     /// By member. That of a failed member stays, so its return lists only what has changed meanwhile.
-    announced: BTreeMap<Name, Announced>,
+    announced: VecMap<Name, Announced>,
     registry: Registry,
     /// The names of the registered services of each member, also while it is away.
-    registered: BTreeMap<Name, Vec<String>>,
+    registered: VecMap<Name, Vec<String>>,
     /// The stalled time of the node for which there are entries.
     stalled: Duration,
     token_requests: TokenRequests,
@@ -195,15 +197,15 @@ impl History {
 
     /// Sets the members whose removal is an exclusion by a key rotation.
     pub(crate) fn set_excluded(&self, names: &BTreeSet<String>) {
-        self.state().excluded = names.iter().map(Name::from).collect_tree();
+        self.state().excluded = names.iter().map(Name::from).collect();
     }
 
     /// Starts the tasks that record services and actions. They end when the node has shut down.
     pub fn follow(&self, serf: &Serf) {
-        tokio::spawn(self.clone().follow_services(serf.clone()));
-        tokio::spawn(self.clone().follow_events(serf.clone(), serf.subscribe()));
-        tokio::spawn(self.clone().follow_values(serf.clone()));
-        tokio::spawn(self.clone().report_actions(serf.clone()));
+        spawn(self.clone().follow_services(serf.clone()));
+        spawn(self.clone().follow_events(serf.clone(), serf.subscribe()));
+        spawn(self.clone().follow_values(serf.clone()));
+        spawn(self.clone().report_actions(serf.clone()));
     }
 
     /// Records the changes of services, and the actions that members report.
@@ -245,7 +247,7 @@ impl History {
                         awaited.push_back((Instant::now() + SERVICES_WAIT, member.name.clone()));
                     }
                 }
-                tokio::spawn(self.clone().record_missing_members(serf.clone()));
+                spawn(self.clone().record_missing_members(serf.clone()));
             }
         }
     }
@@ -444,11 +446,11 @@ impl State {
             departure_rules: DepartureRules { lifetime: Duration::MAX, enforces_roles: false },
             restored: Restored::default(),
             sites: Sites::default(),
-            excluded: BTreeSet::new(),
-            check_errors: BTreeMap::new(),
-            announced: BTreeMap::new(),
+            excluded: VecSet::new(),
+            check_errors: VecMap::new(),
+            announced: VecMap::new(),
             registry: Registry::default(),
-            registered: BTreeMap::new(),
+            registered: VecMap::new(),
             stalled: Duration::ZERO,
             token_requests: TokenRequests::default(),
             write_failure: None,
@@ -529,7 +531,7 @@ impl State {
 
 /// An action that has arrived late shares the position of the entry before it.
 fn sort(entries: &mut [Entry]) {
-    entries.sort_by_key(|entry| (entry.position, entry.time));
+    sort_by_key(entries, |entry| (entry.position, entry.time));
 }
 
 fn member_change(transition: &serfdom::Transition) -> MemberChange<'_> {

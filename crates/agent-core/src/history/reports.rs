@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::OptionFuture;
 use serde::{Deserialize, Serialize};
+use serfdom::proto::trees::sort_by_key;
 use serfdom::trust::Right;
 use serfdom::{Name, Serf};
 use serfdom_discovery::history::action::keys::KeySummary;
@@ -141,7 +142,7 @@ impl State {
             .filter(is_own)
             .filter_map(|entry| Some((entry.change, entry.action.as_deref()?)));
         let mut recent: Vec<_> = own.filter(|(_, action)| age(action) < LIFETIME).collect();
-        recent.sort_unstable_by_key(|(_, action)| age(action));
+        sort_by_key(&mut recent, |(_, action)| age(action));
         if let Some((_, latest)) = recent.first() {
             self.update_after(LIFETIME - age(latest));
         }

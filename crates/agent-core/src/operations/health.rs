@@ -4,8 +4,8 @@ use serfdom::Name;
 use serfdom::proto::serf::Readiness;
 use serfdom_client::remote::health::{CompleteProblems, MemberHealth, Problems};
 use serfdom_config::tokens::Need;
+use serfdom_support::task::unblock;
 use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
 
 use super::entrance::{Caller, Execute};
 use super::error::Outcome;
@@ -46,6 +46,6 @@ impl Execute for Problems {
         static LISTING: Mutex<()> = Mutex::const_new(());
 
         let _listing = LISTING.lock().await;
-        Ok(spawn_blocking(caller.core.health_problems(caller.errors)).await?)
+        Ok(unblock(caller.core.health_problems(caller.errors)).await?)
     }
 }

@@ -13,6 +13,7 @@ use serfdom_client::remote::queries::Watch;
 use serfdom_client::remote::wire::{
     MemberDrain, MemberWeight, PROGRESS_WAIT, RestartRequest, WatchRequest, name,
 };
+use serfdom_support::task::spawn;
 use serfdom_support::text::logged_name;
 use tokio::time::timeout_at;
 
@@ -105,7 +106,7 @@ impl PeerCall {
 /// Answers calls until the node has shut down. The node limits the number and the size of open requests.
 pub async fn serve(core: Arc<Core>, mut requests: Events<Request>) {
     while let Some(request) = requests.recv().await {
-        tokio::spawn(answer(core.clone(), request));
+        spawn(answer(core.clone(), request));
     }
 }
 

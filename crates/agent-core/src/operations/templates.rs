@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use serfdom_client::operations;
 use serfdom_config::tokens::{Need, Right};
+use serfdom_support::task::unblock;
 use serfdom_templates::failures::Renderer;
 use serfdom_templates::list_announcements;
 use serfdom_templates::query::{Answer, Head, Needs, Query, Question};
 use serfdom_templates::reporter::ReportTemplate;
 use serfdom_templates::state_reader::{GetLocality, ListAnnouncements};
-use tokio::task::spawn_blocking;
 
 use super::entrance::{Caller, Execute};
 use super::error::Outcome;
@@ -79,7 +79,7 @@ impl Execute for ListAnnouncements {
     async fn execute(caller: Caller, (): Self::Request) -> Outcome<Self::Response> {
         let catalog = caller.core.catalog().settled().await;
         // Copying the services of a large cluster would pause the node.
-        Ok(spawn_blocking(move || list_announcements(&catalog)).await?)
+        Ok(unblock(move || list_announcements(&catalog)).await?)
     }
 }
 

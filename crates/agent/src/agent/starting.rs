@@ -29,6 +29,7 @@ use serfdom_dns::DnsServer;
 use serfdom_http as http;
 use serfdom_http::HttpServer;
 use serfdom_support::logging::Log;
+use serfdom_support::task::spawn;
 use serfdom_support::text::printable;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -238,10 +239,10 @@ impl Starting {
         let local = local.attach(&serf).await;
         history.follow(&serf);
         if let Some(name) = former_name {
-            tokio::spawn(watch_for_original(serf.clone(), local.node().clone(), name));
+            spawn(watch_for_original(serf.clone(), local.node().clone(), name));
         }
         if serf.has_locked_data_dir() {
-            tokio::spawn(history.clone().persist());
+            spawn(history.clone().persist());
         }
 
         let retry_addresses = watch::Sender::new(JoinList::new(&config.settings.retry_join));
@@ -279,9 +280,9 @@ impl Starting {
             dns: dns.map(|sockets| DnsServer::start(core.clone(), sockets, dns_datacenter)),
         };
 
-        tokio::spawn(peers::serve(core.clone(), requests));
-        tokio::spawn(aliases::follow(core.clone()));
-        tokio::spawn(core.clone().announce_problems());
+        spawn(peers::serve(core.clone(), requests));
+        spawn(aliases::follow(core.clone()));
+        spawn(core.clone().announce_problems());
 
         let listeners = servers.http.iter().chain(&servers.consul).map(HttpServer::tls_setter).collect();
         let certificate = CertificateWatch::start(listeners, telemetry, config.tls.clone());

@@ -20,9 +20,9 @@ use serfdom_client::remote::wire::{NextRequest, OpenRequest, name};
 use serfdom_client::remote::{
     Call, health, keys, maintenance, problems, queries, reload, services, trust, values,
 };
+use serfdom_support::task::unblock;
 use serfdom_templates::reporter::ReportTemplate;
 use serfdom_templates::state_reader::{GetLocality, ListAnnouncements};
-use tokio::task::spawn_blocking;
 
 use super::reader::Subject;
 
@@ -142,9 +142,7 @@ const fn large<O: Execute + Call<Request: DeserializeOwned, Response: Serialize>
         let response = access.run::<O>(request(body)?);
         Ok(Started::Ordered(Box::pin(async {
             let response = response.await?;
-            // With a box, all calls share the code of one task.
-            let encode: Box<dyn FnOnce() -> Vec<u8> + Send> = Box::new(move || encode(&response));
-            Ok(spawn_blocking(encode).await?)
+            Ok(unblock(move || encode(&response)).await?)
         })))
     })
 }

@@ -1,6 +1,5 @@
 //! Queries of clients: those that a client sends, and those that it receives and may answer.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,6 +7,7 @@ use std::time::{Duration, Instant};
 use serfdom::{Query, QueryEvent, QueryOutcome, QueryReply, QueryResponses};
 use serfdom_client::message::{QueryRecord, QueryRequest};
 use serfdom_client::{Text, record};
+use serfdom_proto::vec_map::VecMap;
 
 use super::client::Client;
 use super::records::{payload_record, utf8_pairs};
@@ -75,14 +75,14 @@ pub(super) async fn stream_replies(seq: u64, mut replies: QueryResponses, client
 
 /// The queries that a client has received on any of its streams and may still answer, by ID.
 #[derive(Debug, Default)]
-pub(super) struct ReceivedQueries(Mutex<BTreeMap<u64, QueryEvent>>);
+pub(super) struct ReceivedQueries(Mutex<VecMap<u64, QueryEvent>>);
 
 impl ReceivedQueries {
     /// Adds a query and returns its ID, from 1. Removes expired queries, and the oldest at the limit.
     pub(super) fn add(&self, query: &QueryEvent) -> u64 {
         let mut queries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Only this method removes queries, and it adds one afterwards. So the last ID is always in the table.
-        let id = queries.last_key_value().map_or(1, |(last, _)| last + 1);
+        let id = queries.iter().next_back().map_or(1, |(last, _)| last + 1);
 
         let now = Instant::now();
         queries.retain(|_, query| now <= query.deadline);

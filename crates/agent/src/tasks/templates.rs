@@ -1,17 +1,18 @@
 //! Keeps the files of an agent's templates up to date.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use log::Level;
 use serfdom::Serf;
-use serfdom::proto::trees::CollectTree;
 use serfdom_agent_core::core::Core;
 use serfdom_agent_core::core::catalog::LiveCatalog;
 use serfdom_agent_core::core::subscribers::{RecordedCluster, Subscribers};
 use serfdom_agent_core::telemetry::Telemetry;
+use serfdom_proto::trees::CollectTree;
+use serfdom_proto::vec_map::VecMap;
 use serfdom_templates::failures::{Failures, Renderer, Report};
 use serfdom_templates::{Outcome, Template, TemplateError, TemplateSettings, follow};
 use tokio::sync::{Mutex, watch};
@@ -23,7 +24,7 @@ const TARGET: &str = "agent.template";
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One lock for each file, by its path.
-type Locks = BTreeMap<String, Arc<Mutex<()>>>;
+type Locks = VecMap<String, Arc<Mutex<()>>>;
 
 /// The tasks that write the files.
 pub(crate) struct TemplateRunner {
@@ -129,7 +130,7 @@ impl TemplateRunner {
     }
 
     fn group(&mut self, templates: Vec<Template>) -> Vec<Group> {
-        let mut groups = BTreeMap::<GroupKey, Group>::new();
+        let mut groups = VecMap::<GroupKey, Group>::new();
         for template in templates {
             let file = &template.settings.to;
             let lock = self.locks.entry(file.clone()).or_default();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde_json::value::RawValue;
 use serde_json::{Deserializer, Value};
+use serfdom::proto::trees::sort_by_key;
 use serfdom::text::json::cause;
 use serfdom_support::text::logged_name;
 
@@ -55,8 +56,9 @@ impl Document {
         } else {
             hcl_entries(&path, text)?
         };
-        entries
-            .sort_by_key(|entry| ["service", "check"].iter().any(|key| entry.key.eq_ignore_ascii_case(key)));
+        sort_by_key(&mut entries, |entry| {
+            ["service", "check"].iter().any(|key| entry.key.eq_ignore_ascii_case(key))
+        });
 
         for Entry { key, location, values } in entries {
             match key.to_ascii_lowercase().as_str() {

@@ -1,10 +1,9 @@
 //! What a node needs to have a valid service: a member state, room in it, and free IDs.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serfdom_proto::serf::state::MEMBER_STATE_BYTES_MAX;
 use serfdom_proto::serf::{META_MAX, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Tags};
 use serfdom_proto::text::{logged_name, printable};
+use serfdom_proto::vec_map::{VecMap, VecSet};
 use serfdom_proto::wire::tags::encode_pairs;
 
 use super::{Definition, NODE_ID, owner_name};
@@ -64,14 +63,14 @@ pub enum TooLarge {
 pub struct Room {
     services: usize,
     /// Bytes by the number of the part.
-    parts: BTreeMap<u8, usize>,
+    parts: VecMap<u8, usize>,
 }
 
 /// The [`Definition::check_ids`] of some services.
 #[derive(Default)]
 pub struct CheckIds {
     /// For each ID of a check, the IDs of its services, each with whether it reserves the ID.
-    owners: BTreeMap<String, BTreeSet<(String, bool)>>,
+    owners: VecMap<String, VecSet<(String, bool)>>,
 }
 
 /// The ID of a check, and the ID of the service that has it already.

@@ -1,11 +1,11 @@
 //! How the changes of what members announce become entries: their services, and the checks and drains of those.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
+use std::ops::Bound;
 
 use compact_str::CompactString;
 use serfdom_proto::swim::Name;
-use serfdom_proto::trees::CollectTree;
+use serfdom_proto::vec_map::{VecMap, VecSet};
 
 use super::action::Action;
 use super::entry::{Change, Entry, OF_ALL_SERVICES, Topic, shortened, shortened_error, shortened_reason};
@@ -18,7 +18,7 @@ use crate::service::{CheckResult, Service};
 pub struct Announced {
     state: AnnouncedState,
     /// The checks whose latest entry is a failure. `state` lacks that while a check waits for its first result.
-    failing: BTreeSet<CheckKey>,
+    failing: VecSet<CheckKey>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,8 +70,7 @@ pub fn compare(
         |service: &Service| !previous.has_part_of(&service.id) && state.has_part_of(&service.id);
 
     let [before, after] = state.decode_changes(&previous);
-    let mut removed: BTreeMap<_, _> =
-        before.services.iter().map(|service| (&service.id, service)).collect_tree();
+    let mut removed: VecMap<_, _> = before.services.iter().map(|service| (&service.id, service)).collect();
 
     let (mut entries, mut renamed) = (Vec::new(), Vec::new());
     for service in &after.services {
@@ -137,10 +136,13 @@ fn weight_entry(node: &Name, old: &Service, new: &Service) -> Option<Entry> {
 }
 
 /// Removes the checks of a service from `failing`, and returns them.
-fn take_failing(failing: &mut BTreeSet<CheckKey>, service: &Service) -> BTreeSet<CheckKey> {
+fn take_failing(failing: &mut VecSet<CheckKey>, service: &Service) -> VecSet<CheckKey> {
     let first = CheckKey { service_id: service.id.clone(), name: CompactString::default() };
-    let taken: BTreeSet<_> =
-        failing.range(first..).take_while(|key| key.service_id == service.id).cloned().collect_tree();
+    let taken: VecSet<_> = failing
+        .iter_from(Bound::Included(&first))
+        .take_while(|key| key.service_id == service.id)
+        .cloned()
+        .collect();
     for key in &taken {
         failing.remove(key);
     }
@@ -148,7 +150,7 @@ fn take_failing(failing: &mut BTreeSet<CheckKey>, service: &Service) -> BTreeSet
 }
 
 /// Updates the checks of a service in `failing`. A failing check that is removed ends as passing, with a reason.
-fn check_entries(node: &Name, service: &Service, failing: &mut BTreeSet<CheckKey>) -> Vec<Entry> {
+fn check_entries(node: &Name, service: &Service, failing: &mut VecSet<CheckKey>) -> Vec<Entry> {
     let failed_before = take_failing(failing, service);
     let key = |name: &str| CheckKey { service_id: service.id.clone(), name: name.into() };
     let entry = |name: &str, change| {
@@ -180,7 +182,7 @@ fn check_entries(node: &Name, service: &Service, failing: &mut BTreeSet<CheckKey
 fn node_check_entries(
     node: &Name,
     announcement: &Announcement,
-    failing: &mut BTreeSet<CheckKey>,
+    failing: &mut VecSet<CheckKey>,
 ) -> Vec<Entry> {
     let checks = announcement.node_checks.iter().filter(|check| check.details.is_some()).cloned().collect();
     // No service has the empty ID.

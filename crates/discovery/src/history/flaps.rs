@@ -1,9 +1,9 @@
 //! Finds the members that flap, also while they are reachable.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use serfdom_proto::swim::Name;
+use serfdom_proto::vec_map::VecMap;
 
 use super::entry::{Change, Entry, Subject};
 
@@ -22,7 +22,7 @@ struct Tally {
 /// The members that flap, each with its number of outages. The entries are in their order, the oldest first.
 pub fn flapping(entries: &[Entry], now: SystemTime) -> Vec<(Name, usize)> {
     // The queues have a tree of this type, so it adds no code.
-    let mut positions = BTreeMap::<Subject, usize>::new();
+    let mut positions = VecMap::<Subject, usize>::new();
     let mut tallies = Vec::new();
 
     for entry in entries {

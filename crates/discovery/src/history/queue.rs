@@ -1,6 +1,9 @@
 //! The latest entries of each topic.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+
+use serfdom_proto::trees::sort_by_key;
+use serfdom_proto::vec_map::VecMap;
 
 use super::entry::{Entry, Subject, Topic};
 
@@ -14,14 +17,14 @@ const SPARED_ENTRIES: usize = 5;
 /// The queues of all topics.
 #[derive(Default)]
 pub struct Queues {
-    by_topic: BTreeMap<Topic, Queue>,
+    by_topic: VecMap<Topic, Queue>,
     /// The number of entries that earlier runs have dropped.
     dropped_before: u64,
 }
 
 impl Queues {
     pub fn with_dropped(dropped_before: u64) -> Self {
-        Self { by_topic: BTreeMap::new(), dropped_before }
+        Self { by_topic: VecMap::new(), dropped_before }
     }
 
     pub fn push(&mut self, entry: Entry) {
@@ -78,7 +81,7 @@ impl Queues {
             }
         }
 
-        selected.sort_by_key(|entry| entry.position);
+        sort_by_key(&mut selected, |entry| entry.position);
         selected
     }
 
@@ -93,7 +96,7 @@ struct Queue {
     /// The oldest first.
     entries: VecDeque<Entry>,
     /// The number of entries of each subject that has some. It saves a search for most new entries.
-    counts: BTreeMap<Subject, usize>,
+    counts: VecMap<Subject, usize>,
     dropped: u64,
 }
 

@@ -4,36 +4,35 @@
 //! only the differences.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use serfdom_proto::serf::{Member, Status};
 use serfdom_proto::swim::Name;
-use serfdom_proto::trees::CollectTree;
+use serfdom_proto::vec_map::{VecMap, VecSet};
 
 use super::entry::{
     Change, Entry, MemberChange, OF_ALL_SERVICES, RETURN_AFTER_FAILURE, RETURN_AFTER_LEAVE, Topic, shortened,
 };
 
 /// The services of one member, by ID.
-pub type RestoredServices = BTreeMap<Name, RestoredService>;
+pub type RestoredServices = VecMap<Name, RestoredService>;
 
 /// All names are [`shortened`].
 #[derive(Default)]
 pub struct Restored {
     /// The members that the node has not reported yet.
-    members: BTreeMap<Name, RestoredMember>,
+    members: VecMap<Name, RestoredMember>,
     /// The services that the states of their members have not had yet.
-    services: BTreeMap<Name, RestoredServices>,
+    services: VecMap<Name, RestoredServices>,
     /// The last change of each member's state, until this run records another.
-    onsets: BTreeMap<Name, (Change, SystemTime)>,
+    onsets: VecMap<Name, (Change, SystemTime)>,
 }
 
 #[derive(Default)]
 struct RestoredMember {
     /// The last change of its state. `None` if the limits have dropped that entry.
     state: Option<Change>,
-    failing: BTreeSet<Name>,
+    failing: VecSet<Name>,
     is_drained: bool,
 }
 
@@ -42,7 +41,7 @@ pub struct RestoredService {
     pub name: Option<Name>,
     /// The reason of its registration. `None` if the limits have dropped that entry.
     pub endpoint: Option<Cow<'static, str>>,
-    pub failing: BTreeSet<Name>,
+    pub failing: VecSet<Name>,
     /// `None` unless it is drained.
     pub drain_reason: Option<String>,
 }
@@ -163,7 +162,7 @@ impl Restored {
 
     /// The entries for the live members of the last run that a complete member list lacks.
     pub fn removals(&mut self, listed: &[Member]) -> Vec<Entry> {
-        let listed: BTreeSet<Name> = listed.iter().map(|member| shortened(&member.name)).collect_tree();
+        let listed: VecSet<Name> = listed.iter().map(|member| shortened(&member.name)).collect();
 
         let mut entries = Vec::new();
         self.members.retain(|node, member| {

@@ -2,11 +2,11 @@
 //!
 //! The entries of these members get the topic [`Topic::SiteMember`], which only the history of one member lists.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use serfdom_proto::serf::{Cause, Status, TransitionKind};
 use serfdom_proto::swim::Name;
+use serfdom_proto::vec_map::{VecMap, VecSet};
 
 use super::entry::{Change, Entry, MemberChange, Topic, shortened};
 
@@ -17,13 +17,13 @@ const LOST_MAX: usize = 1000;
 #[derive(Default)]
 pub struct Sites {
     /// The sites whose latest entry is a loss, each with its number of members.
-    lost: BTreeMap<Name, u64>,
+    lost: VecMap<Name, u64>,
     /// The members that are unreachable because of their site.
-    members: BTreeSet<Name>,
+    members: VecSet<Name>,
     /// The number of members that each site has made unreachable in this iteration of the driver.
-    silenced: BTreeMap<Name, u64>,
+    silenced: VecMap<Name, u64>,
     /// The sites with a member that has become reachable in this iteration.
-    answered: BTreeSet<Name>,
+    answered: VecSet<Name>,
 }
 
 impl Sites {

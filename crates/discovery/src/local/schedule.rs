@@ -1,15 +1,14 @@
 //! When each target is written. A target has one write at a time, which has all changes before its beginning.
 
-use std::collections::BTreeMap;
 use std::mem;
 
 use serfdom_proto::swim::Instant;
-use serfdom_proto::trees::CollectTree;
+use serfdom_proto::vec_map::VecMap;
 
 use super::actions::Target;
 
 /// The writes of the targets that this node has. A request for another target has no effect.
-pub(super) struct Schedule(BTreeMap<Target, Writes>);
+pub(super) struct Schedule(VecMap<Target, Writes>);
 
 #[derive(Default)]
 struct Writes {
@@ -39,7 +38,7 @@ pub(super) struct Ended {
 impl Schedule {
     pub(super) fn new(files: impl IntoIterator<Item = Target>) -> Self {
         let targets = files.into_iter().chain([Target::MemberState, Target::Tags]);
-        Self(targets.map(|target| (target, Writes::default())).collect_tree())
+        Self(targets.map(|target| (target, Writes::default())).collect())
     }
 
     pub(super) fn has(&self, target: Target) -> bool {

@@ -1,6 +1,5 @@
 //! What an agent announces in its member state. `src/README.md` describes the format.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use serde::de::DeserializeOwned;
@@ -8,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::state::MemberState;
 use serfdom_proto::serf::trust::{Right, Role};
 use serfdom_proto::text::{logged_name, printable};
+use serfdom_proto::vec_map::VecMap;
 
 use super::details::Details;
 use super::{CheckResult, CheckStatus, InvalidService, Service, Strictness};
@@ -33,9 +33,9 @@ pub const ERROR_MAX: usize = 256;
 pub const DRAIN_REASON_MAX: usize = 512;
 
 /// Changed records by key. `None` removes one.
-pub type Records = BTreeMap<String, Option<Vec<u8>>>;
+pub type Records = VecMap<String, Option<Vec<u8>>>;
 /// What is wrong with each record that a reader leaves out, by key.
-pub type Problems = BTreeMap<String, Problem>;
+pub type Problems = VecMap<String, Problem>;
 
 /// The state of a member, with the role that limits what it may announce. Every reader of services starts from one, so
 /// none can forget the role. It shares its bytes with the node, and a decoded copy takes several times as much memory.
@@ -159,7 +159,7 @@ impl AnnouncedState {
     }
 
     /// Another role may allow other services, so all records then count as changed.
-    fn changes_since<'a>(&'a self, before: &'a Self) -> BTreeMap<&'a str, Option<&'a [u8]>> {
+    fn changes_since<'a>(&'a self, before: &'a Self) -> VecMap<&'a str, Option<&'a [u8]>> {
         static EMPTY: LazyLock<MemberState> = LazyLock::new(MemberState::default);
 
         let mut changes = changed_records(&before.state, &self.state);
@@ -301,11 +301,8 @@ pub fn further_record<'a>(state: &'a MemberState, key: &str) -> Option<&'a [u8]>
 }
 
 /// The keys whose record may differ, each with its record in `after`. One in a further part wins against its copy.
-fn changed_records<'a>(
-    before: &'a MemberState,
-    after: &'a MemberState,
-) -> BTreeMap<&'a str, Option<&'a [u8]>> {
-    let mut records = BTreeMap::new();
+fn changed_records<'a>(before: &'a MemberState, after: &'a MemberState) -> VecMap<&'a str, Option<&'a [u8]>> {
+    let mut records = VecMap::new();
     for (key, copy) in after.changes_since(before) {
         records.insert(key, further_record(after, key).or(copy));
     }

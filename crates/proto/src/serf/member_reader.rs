@@ -1,6 +1,5 @@
 //! Reads the members that have changed, for drivers that keep an index of them.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::member::Member;
@@ -8,6 +7,7 @@ use super::node::Node;
 use super::state::MemberState;
 use super::trust::Role;
 use crate::swim::Name;
+use crate::vec_map::VecSet;
 
 /// A member as service discovery may use it.
 #[derive(Debug)]
@@ -28,11 +28,11 @@ pub struct AdmittedMember {
 pub struct MemberReader {
     /// False while all members are unread.
     has_begun: bool,
-    unread: BTreeSet<Name>,
+    unread: VecSet<Name>,
     /// The members that the reader has. At most these can be unread without being listed.
-    known: BTreeSet<Name>,
+    known: VecSet<Name>,
     /// The members that were silent when they were read. The end of that is no change of the member table.
-    silent: BTreeSet<Name>,
+    silent: VecSet<Name>,
     /// The version of the member list at which `silent` was last compared.
     silent_version: u64,
 }
@@ -59,8 +59,8 @@ impl MemberReader {
         }
         if self.silent_version != node.members_version() {
             self.silent_version = node.members_version();
-            let released = self.silent.extract_if(.., |name| node.silent_member(name.as_bytes()).is_none());
-            self.unread.extend(released);
+            let is_released = |name: &Name| node.silent_member(name.as_bytes()).is_none();
+            self.silent.extract(is_released, |name| _ = self.unread.insert(name));
         }
 
         core::iter::from_fn(|| self.unread.pop_first()).take(max).collect()

@@ -14,7 +14,7 @@ use crate::serf::snapshot::record::Clock;
 use crate::serf::snapshot::recorder::{KEPT_MAX, Recorder};
 use crate::serf::snapshot::{Snapshot, Write};
 use crate::swim::{Instant, LoggedName, Name, Severity, Topic};
-use crate::trees::sort_by_number;
+use crate::trees::sort_by_key;
 
 /// The default value belongs to a node without a snapshot file, and records nothing.
 #[derive(Debug, Default)]
@@ -86,7 +86,7 @@ impl Persistence {
     /// the most likely to return.
     fn keep_failed_members(&mut self, table: &Table) {
         let mut failed: Vec<_> = table.with_status(Status::Failed).collect();
-        sort_by_number(&mut failed, |record| u64::MAX - record.gone_since().map_or(0, |at| at.as_nanos()));
+        sort_by_key(&mut failed, |record| u64::MAX - record.gone_since().map_or(0, |at| at.as_nanos()));
 
         for record in failed.iter().take(KEPT_MAX) {
             self.recorder.keep(record.name(), record.addr());

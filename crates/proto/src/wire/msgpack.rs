@@ -71,13 +71,25 @@ impl<'a> Reader<'a> {
         fields: &[&str],
         mut f: impl FnMut(&mut Self, usize) -> Result<(), Malformed>,
     ) -> Result<(), Malformed> {
+        self.read_fields(fields, &mut f)
+    }
+
+    /// Not generic, so that all messages share its code.
+    #[inline(never)]
+    fn read_fields(
+        &mut self,
+        fields: &[&str],
+        f: &mut dyn FnMut(&mut Self, usize) -> Result<(), Malformed>,
+    ) -> Result<(), Malformed> {
         let head = self.take()?;
         if let Some(count) = self.count(head, MAP)? {
             for _ in 0..count {
                 let head = self.take()?;
                 let length = self.text_length(head)?.ok_or(Malformed::BadKey(head))?;
                 let name = self.slice(length)?;
-                match fields.iter().position(|field| field.as_bytes() == name) {
+                // Most names differ in their first letter, which saves the call of `memcmp`.
+                let is_name = |field: &[u8]| field.first() == name.first() && field == name;
+                match fields.iter().position(|field| is_name(field.as_bytes())) {
                     Some(index) => f(self, index)?,
                     None => self.skip()?,
                 }

@@ -1,9 +1,8 @@
 //! Warns of names, tags and services of members that cannot be used as they are.
 
-use std::collections::BTreeMap;
-
 use log::Level;
 use serfdom::Name;
+use serfdom::proto::vec_map::VecMap;
 use serfdom_discovery::names::{LABEL_MAX, stable_hash};
 use serfdom_discovery::node::Node;
 use serfdom_discovery::tags::{has_control_character, is_invalid_port};
@@ -18,7 +17,7 @@ pub(super) struct Warnings {
     serves_dns: bool,
     log: LogLimiter,
     /// The hashes of the warnings of each member that has some.
-    current: BTreeMap<(Name, Subject), Vec<u64>>,
+    current: VecMap<(Name, Subject), Vec<u64>>,
     count: usize,
 }
 
@@ -32,7 +31,7 @@ enum Subject {
 impl Warnings {
     pub(super) fn new(telemetry: Telemetry, serves_dns: bool) -> Self {
         let log = LogLimiter::new("agent", Level::Warn);
-        Self { telemetry, serves_dns, log, current: BTreeMap::new(), count: 0 }
+        Self { telemetry, serves_dns, log, current: VecMap::new(), count: 0 }
     }
 
     /// Examines a node that has changed. `None` if it was removed.

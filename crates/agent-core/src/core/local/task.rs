@@ -1,12 +1,12 @@
 //! Does the work that `Local` returns. The task sleeps without a timer while there is none.
 
-use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use serfdom::proto::vec_map::VecMap;
 use serfdom::{NodeState, Serf, Tags};
 use serfdom_checks::repeat;
 use serfdom_config::Config;
@@ -62,7 +62,7 @@ struct Worker {
     shared: Arc<Shared>,
     files: Arc<Files>,
     /// The task of each check that makes attempts.
-    attempts: BTreeMap<CheckKey, JoinSet<()>>,
+    attempts: VecMap<CheckKey, JoinSet<()>>,
     /// The earliest time for the first attempt of the next check.
     next_start: Instant,
 }
@@ -91,7 +91,7 @@ impl RestoredTags {
 
         let shared = Arc::new(Shared::new(config, restored, telemetry, history));
         let mut worker =
-            Worker { shared, files: Arc::new(files), attempts: BTreeMap::new(), next_start: Instant::now() };
+            Worker { shared, files: Arc::new(files), attempts: VecMap::new(), next_start: Instant::now() };
         for action in worker.shared.poll().actions {
             // A starting node has no other work.
             if let Action::StartCheck(key, check) = action {

@@ -13,8 +13,9 @@ use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::local::actions::Omission;
 use serfdom_discovery::service::shell_word;
 use serfdom_support::confirmation::unlisted_absent;
+use serfdom_support::task::unblock;
 use tokio::sync::Mutex;
-use tokio::task::{JoinError, spawn_blocking};
+use tokio::task::JoinError;
 
 use super::Core;
 use super::catalog::warnings::tag_warning;
@@ -35,7 +36,7 @@ impl Core {
         let (observations, shows_secrets) = (self.observations(), errors == CheckErrors::Included);
         let (core, catalog) = (self.clone(), self.catalog.current().await);
 
-        spawn_blocking(move || {
+        unblock(move || {
             let _listing = listing;
             let mut all = core.service_problems(&catalog);
             all.extend(core.member_problems(&catalog));

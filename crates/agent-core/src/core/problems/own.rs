@@ -7,9 +7,9 @@ use futures_util::FutureExt;
 use serfdom_client::remote::problems::ContainerReport;
 use serfdom_client::remote::reload::ReloadReport;
 use serfdom_discovery::history::entry::shortened_reason;
+use serfdom_support::task::unblock;
 use serfdom_templates::failures::{REPORT_LIFETIME, Step};
 use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::core::values::NO_DATA_DIR;
@@ -100,7 +100,7 @@ impl Core {
             *sound = problems.is_empty().then_some(digest);
             reports.set(Source::DataDir, problems.into_iter().map(|problem| Fault::DataDir { problem }));
         };
-        let _ = spawn_blocking(examine).await;
+        let _ = unblock(examine).await;
     }
 
     /// Returns false if the token has reported too many engines.

@@ -24,6 +24,7 @@ use serfdom_config::events::VALUES_KIND;
 use serfdom_config::handlers::{EventHandler, EventHandlers};
 use serfdom_proto::wire::tags;
 use serfdom_support::logging::log_limiter::LogLimiter;
+use serfdom_support::task::spawn;
 use serfdom_support::text::logged_name;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -110,7 +111,7 @@ impl Handlers {
             local: LocalNode { name: serf.name().as_bytes().to_vec(), ..LocalNode::default() },
         };
 
-        tokio::spawn(runner.run(events));
+        spawn(runner.run(events));
         Self { active, runs, handled }
     }
 
@@ -373,7 +374,7 @@ impl Runner {
             if let Some((Err(reason), min)) = OptionFuture::from(majority).await.zip(job.majority) {
                 let (reports, source) = (telemetry.reports(), Source::Majority(run.script.clone(), min));
                 if reports.count_sources(|other| *other == source) == 0 {
-                    tokio::spawn(await_majority(serf, catalog, reports.clone(), source.clone(), min));
+                    spawn(await_majority(serf, catalog, reports.clone(), source.clone(), min));
                 }
                 reports.set(
                     source,

@@ -1,8 +1,7 @@
 //! The labelled containers of the engine, the signals that they have received, and how they have ended.
 
-use std::collections::BTreeMap;
-
 use chrono::{DateTime, TimeDelta, Utc};
+use serfdom_agent::command_line::VecMap;
 
 use super::container::{Container, SIGKILL, State};
 use super::parser::is_labelled;
@@ -13,11 +12,11 @@ pub(super) const STOP_MAX: TimeDelta = TimeDelta::minutes(10);
 #[derive(Default)]
 pub(super) struct Inventory {
     /// By ID.
-    containers: BTreeMap<String, Container>,
+    containers: VecMap<String, Container>,
     /// For each ID, the last time of each signal. Docker lists a container as running while it stops.
-    signals: BTreeMap<String, BTreeMap<u8, DateTime<Utc>>>,
+    signals: VecMap<String, VecMap<u8, DateTime<Utc>>>,
     /// By ID, with the time at which each became known.
-    ends: BTreeMap<String, (End, DateTime<Utc>)>,
+    ends: VecMap<String, (End, DateTime<Utc>)>,
     /// Whether all containers of one list have been inspected.
     pub(super) is_complete: bool,
     /// Why the inventory may be out of date.

@@ -2,11 +2,11 @@
 //!
 //! `SERVICE_*` labels have the meaning that they have for registrator. `docs/reference/containers.md` lists them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use serfdom::address::ip_without_port;
-use serfdom_agent::command_line::CollectTree;
+use serfdom_agent::command_line::{CollectTree, VecMap};
 use serfdom_client::remote::services::ServiceSettings;
 
 use super::attributes::{Attributes, apply, check_options};
@@ -54,7 +54,7 @@ pub(super) fn parse(container: &Container, node: IpAddr, validate: Validate) -> 
         return Err(InvalidContainer::TooLarge(size));
     }
 
-    let mut attributes = BTreeMap::<_, Attributes<'_>>::new();
+    let mut attributes = VecMap::<_, Attributes<'_>>::new();
     for label in with_prefix(labels, SERVICE) {
         let (port, name) = label.attribute()?;
         // Compose turns a variable that is not set into an empty value.
@@ -69,7 +69,7 @@ pub(super) fn parse(container: &Container, node: IpAddr, validate: Validate) -> 
 struct Parser<'a> {
     container: &'a Container,
     /// By the number of their port. `None` has those for all ports.
-    attributes: BTreeMap<Option<u16>, Attributes<'a>>,
+    attributes: VecMap<Option<u16>, Attributes<'a>>,
     node: IpAddr,
     validate: Validate,
 }
@@ -123,8 +123,8 @@ impl<'a> Parser<'a> {
         &self,
         ports: &BTreeSet<Port>,
         warnings: &mut BTreeSet<String>,
-    ) -> Result<BTreeMap<Port, ServiceSettings>> {
-        let mut services = BTreeMap::<Port, ServiceSettings>::new();
+    ) -> Result<VecMap<Port, ServiceSettings>> {
+        let mut services = VecMap::<Port, ServiceSettings>::new();
         let mut unreachable = None;
 
         for &port in ports {
@@ -189,7 +189,7 @@ impl<'a> Parser<'a> {
 
         if self.attributes.is_empty() && traefik::is_enabled(&self.container.config.labels) {
             let reachable = routing.ports().find(|&port| self.endpoint(port, None).is_ok());
-            return Ok(reachable.into_iter().collect_tree());
+            return Ok(reachable.into_iter().collect());
         }
 
         let owner = self.container.network_owner.as_ref();

@@ -1,5 +1,6 @@
 //! The findings about checks, drains and services. They need no probes: the agent has them for all members.
 
+use serfdom_agent::command_line::VecMap;
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::health::{self, HealthItem};
 use serfdom_client::remote::problems::Problem;
@@ -58,7 +59,7 @@ impl Health {
 
     /// The findings as text. Members share a line if the same check fails, whatever its errors.
     pub(in crate::commands) fn lines(&self) -> Vec<String> {
-        let mut groups = BTreeMap::<_, Vec<&HealthItem>>::new();
+        let mut groups = VecMap::<_, Vec<&HealthItem>>::new();
         for item in &self.items {
             groups.entry((item.is_drain(), &item.service, &item.check, &item.status)).or_default().push(item);
         }

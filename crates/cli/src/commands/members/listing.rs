@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serfdom_agent::command_line::CollectTree;
+use serfdom_agent::command_line::{CollectTree, VecMap, sort_by};
 use serfdom_client::message::{Condition, Member, MembersFilteredRequest, Status};
 use serfdom_client::remote::health::{self, HealthItem};
 use serfdom_client::remote::{CallError, maintenance};
@@ -19,9 +19,9 @@ pub(super) struct Listing {
     /// Sorted by name.
     pub(super) members: Vec<Member>,
     /// By name. Only a table on a terminal has them, and only for members that are unreachable or not alive.
-    pub(super) conditions: BTreeMap<Text, Condition>,
+    pub(super) conditions: VecMap<Text, Condition>,
     /// The failing checks and the drains of live members, by name. Only a table on a terminal has them.
-    pub(super) items: BTreeMap<Text, Vec<HealthItem>>,
+    pub(super) items: VecMap<Text, Vec<HealthItem>>,
     /// The versions of Serfdom, by name. Only `-detailed` has them.
     pub(super) versions: BTreeMap<String, String>,
     /// Whether the agent is HashiCorp's or Serfdom 0.1.0 (`48e933f`), which has only the tags.
@@ -62,8 +62,8 @@ impl Listing {
         }
 
         let mut response = agent.conditions(filter).await?;
-        response.members.sort_by(|one, other| one.name.cmp(&other.name));
-        let conditions = response.conditions.iter().cloned().collect_tree();
+        sort_by(&mut response.members, |one, other| one.name.cmp(&other.name));
+        let conditions = response.conditions.iter().cloned().collect();
         let mut listing = Self { members: response.members, conditions, ..Self::default() };
 
         listing.add_items(agent).await?;
@@ -83,7 +83,7 @@ impl Listing {
             }
         };
 
-        let mut by_node = BTreeMap::<String, Vec<_>>::new();
+        let mut by_node = VecMap::<String, Vec<_>>::new();
         for item in items {
             by_node.entry(item.node.clone()).or_default().push(item);
         }
@@ -149,6 +149,6 @@ pub(in crate::commands) async fn list(
 ) -> Result<Vec<Member>, Error> {
     let mut members = agent.members_filtered(filter).await?;
     // HashiCorp's agents return members in any order.
-    members.sort_by(|one, other| one.name.cmp(&other.name));
+    sort_by(&mut members, |one, other| one.name.cmp(&other.name));
     Ok(members)
 }

@@ -1,7 +1,6 @@
 //! The lines below the table on a terminal: the number of members in each state, and the commands to run next.
 
-use std::collections::BTreeMap;
-
+use serfdom_agent::command_line::VecMap;
 use serfdom_client::message::MembersFilteredRequest;
 use serfdom_client::remote::health::HealthStatus::{self, Drained, Failed, Failing, Passing, Unreachable};
 use serfdom_client::{Client, Error};
@@ -37,7 +36,7 @@ impl Summary {
 }
 
 pub(super) fn counts(listing: &Listing, colours: bool) -> String {
-    let mut states = BTreeMap::new();
+    let mut states = VecMap::new();
     for state in listing.states() {
         let (_, count) =
             states.entry(escape_control(state.word())).or_insert_with(|| (state.style(), 0_usize));

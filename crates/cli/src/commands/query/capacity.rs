@@ -1,8 +1,9 @@
 //! Which members a batch can take out of service without an outage.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use serfdom_agent::command_line::CollectTree;
+use serfdom_agent::command_line::{VecMap, VecSet};
 use serfdom_client::message::Status;
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::health::HealthStatus;
@@ -58,9 +59,9 @@ pub(super) struct Outage {
 #[derive(Clone, Default)]
 pub(super) struct Capacity {
     /// The members of each group, with the reason if they are out of service.
-    groups: BTreeMap<Group, BTreeMap<String, Option<String>>>,
+    groups: VecMap<Group, VecMap<String, Option<String>>>,
     /// The worst state of each member.
-    ranks: BTreeMap<String, Rank>,
+    ranks: VecMap<String, Rank>,
     /// The members that have answered a test, or whose agents have no tests.
     tested: BTreeSet<String>,
     /// The error of each unanswered test. Such a member replaces no other, but may still be the last one that serves.
@@ -130,9 +131,9 @@ impl Capacity {
     /// An agent that is cut off lists its silent members as failed, but still reports their instances as passing.
     pub(super) fn require_alive(&mut self, listed: &[Member]) {
         let alive = listed.iter().filter(|member| member.status() == Status::Alive);
-        let alive: BTreeSet<_> = alive.map(|member| member.name.to_string()).collect_tree();
+        let alive: VecSet<_> = alive.map(|member| member.name.to_string()).collect();
 
-        for (name, reason) in self.groups.values_mut().flatten() {
+        for (name, reason) in self.groups.values_mut().flat_map(VecMap::iter_mut) {
             if reason.is_none() && !alive.contains(name) {
                 *reason = Some("not alive".to_owned());
                 self.ranks.insert(name.clone(), Rank::Broken);
@@ -151,11 +152,7 @@ impl Capacity {
 
     /// Counts a member as out of service, unless it is the last one in service of a `protected` group.
     /// Returns a warning if it is the last one of another group.
-    pub(super) fn take(
-        &mut self,
-        member: &str,
-        protected: &BTreeSet<Group>,
-    ) -> Result<Option<String>, Outage> {
+    pub(super) fn take(&mut self, member: &str, protected: &VecSet<Group>) -> Result<Option<String>, Outage> {
         let mut unprotected = Vec::new();
         for (group, members) in &self.groups {
             let is_in_service = members.get(member).is_some_and(Option::is_none);
@@ -188,8 +185,8 @@ impl Capacity {
     }
 
     /// The members to test next. It is empty when each `protected` group that loses a member keeps a tested one.
-    pub(super) fn untested_replacements(&self, batch: &[Text], protected: &BTreeSet<Group>) -> Vec<String> {
-        let batch: BTreeSet<_> = batch.iter().map(Text::to_string).collect_tree();
+    pub(super) fn untested_replacements(&self, batch: &[Text], protected: &VecSet<Group>) -> Vec<String> {
+        let batch: VecSet<_> = batch.iter().map(Text::to_string).collect();
 
         let mut untested = Vec::new();
         for (group, members) in &self.groups {
@@ -226,7 +223,7 @@ impl Capacity {
         // The selection is the last group, so any earlier loss applies to it.
         let mut any_loss = now.problem().cloned();
 
-        for (group, members) in &mut self.groups {
+        for (group, members) in self.groups.iter_mut() {
             let Some(reason) = members.get_mut(member) else { continue };
             if reason.is_some() {
                 continue;
@@ -250,14 +247,14 @@ impl Capacity {
     /// The members of a group that can replace another one.
     fn replacements<'a>(
         &'a self,
-        members: &'a BTreeMap<String, Option<String>>,
+        members: &'a VecMap<String, Option<String>>,
     ) -> impl Iterator<Item = &'a String> {
         let in_service = members.iter().filter(|(_, reason)| reason.is_none()).map(|(name, _)| name);
         in_service.filter(move |name| !self.unanswered.contains_key(*name))
     }
 
     /// A phrase about the members of a group that cannot replace the `last` one.
-    fn out_of_service(&self, members: &BTreeMap<String, Option<String>>, last: &str) -> String {
+    fn out_of_service(&self, members: &VecMap<String, Option<String>>, last: &str) -> String {
         let mut names = Vec::new();
         for (name, reason) in members {
             if name != last
@@ -297,7 +294,7 @@ mod tests {
 
     /// The members that fit into one batch.
     fn batch(mut capacity: Capacity, members: &str) -> String {
-        let protected: BTreeSet<_> = capacity.redundant_groups().collect();
+        let protected: VecSet<_> = capacity.redundant_groups().collect();
         let taken: Vec<_> =
             members.split(' ').filter(|name| capacity.take(name, &protected).is_ok()).collect();
         taken.join(" ")
@@ -329,7 +326,7 @@ mod tests {
     #[test]
     fn only_member_of_a_service_goes_with_a_warning() {
         let mut capacity = cluster(&["a web passing", "a web passing"]);
-        let protected: BTreeSet<_> = capacity.redundant_groups().collect();
+        let protected: VecSet<_> = capacity.redundant_groups().collect();
 
         let warning = capacity.take("a", &protected).expect("no outage").expect("a warning");
         assert!(warning.contains("a in the service 'web'"), "{warning}");
@@ -381,7 +378,7 @@ mod tests {
     #[test]
     fn single_selected_member_with_a_replacement_goes_without_a_warning() {
         let mut capacity = selection(&["a web passing", "b web passing"], "a");
-        let protected: BTreeSet<_> = capacity.redundant_groups().collect();
+        let protected: VecSet<_> = capacity.redundant_groups().collect();
 
         assert_eq!(capacity.take("a", &protected).expect("no outage"), None);
     }

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use futures_util::future::join_all;
-use serfdom_agent::command_line::CollectTree;
+use serfdom_agent::command_line::{VecMap, VecSet};
 use serfdom_client::remote::queries::{self, Availability, HandlerResult, MemberError, Progress, Watch};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -45,7 +45,7 @@ pub(super) struct Execution<'a> {
     /// The timeout, as text for a reason.
     limit: String,
     /// The nodes that report the results of their handlers.
-    watches: BTreeMap<Text, Watch>,
+    watches: VecMap<Text, Watch>,
     calls: Semaphore,
     received: watch::Receiver<Received>,
     _receiver: JoinSet<()>,
@@ -54,10 +54,10 @@ pub(super) struct Execution<'a> {
 /// What the agent has reported so far.
 #[derive(Default)]
 struct Received {
-    acks: BTreeSet<Text>,
-    responses: BTreeMap<Text, String>,
+    acks: VecSet<Text>,
+    responses: VecMap<Text, String>,
     /// The members that have failed or left.
-    gone: BTreeSet<Text>,
+    gone: VecSet<Text>,
     /// Set at the timeout of the query.
     end: Option<Result<(), Interruption>>,
 }
@@ -76,8 +76,8 @@ impl<'a> Execution<'a> {
             // After any error, the node can still respond in the ordinary way.
             Some((node.clone(), watch.ok()?.ok()?.ok()?))
         };
-        let mut watches: BTreeMap<_, _> =
-            join_all(nodes.iter().map(open)).await.into_iter().flatten().collect_tree();
+        let mut watches: VecMap<_, _> =
+            join_all(nodes.iter().map(open)).await.into_iter().flatten().collect();
 
         let query = QueryRequest { request_ack: true, ..query.clone() };
         let names = if addressing == Addressing::Names { Some(nodes) } else { None };
@@ -240,8 +240,7 @@ async fn follow_failures(agent: &Client, received: &watch::Sender<Received>) -> 
 
         let filter = MembersFilteredRequest { status: "(?:failed|left)".into(), ..Default::default() };
         if let Ok(members) = agent.members_filtered(filter).await {
-            received
-                .send_modify(|received| received.gone = members.into_iter().map(|it| it.name).collect_tree());
+            received.send_modify(|received| received.gone = members.into_iter().map(|it| it.name).collect());
         }
     }
 }

@@ -1,7 +1,9 @@
 //! Chooses the nodes of the next batch from the current state of the cluster.
 
+use std::collections::BTreeSet;
+
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom_agent::command_line::CollectTree;
+use serfdom_agent::command_line::{VecMap, VecSet, sort_by_key};
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::health::{HealthStatus, Verdict};
 use serfdom_client::remote::queries::{self, Availability, MemberError, MemberResult};
@@ -27,7 +29,7 @@ pub(super) struct Planner<'a> {
     /// A node that goes after all others, in a batch of its own.
     pub(super) last: Option<Text>,
     /// The groups that must keep a member in service. A group stays here if it shrinks to one member during the deploy.
-    pub(super) protected: BTreeSet<Group>,
+    pub(super) protected: VecSet<Group>,
 }
 
 /// The next step of a deploy.
@@ -52,7 +54,7 @@ pub(super) struct Batch {
     /// Empty only if all remaining nodes are skipped.
     pub(super) nodes: Vec<Text>,
     /// The reason for each node that is skipped.
-    pub(super) skipped: BTreeMap<Text, &'static str>,
+    pub(super) skipped: VecMap<Text, &'static str>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -126,7 +128,7 @@ impl Planner<'_> {
         test: impl AsyncFn(&str) -> MemberResult<Availability>,
     ) -> Result<Batch, Outage> {
         let test = &test;
-        let mut started = BTreeSet::new();
+        let mut started = VecSet::new();
         let mut running = FuturesUnordered::new();
 
         loop {
@@ -157,8 +159,7 @@ impl Planner<'_> {
     }
 
     fn choose(&self, remaining: &[Text], alive: &[Member], mut capacity: Capacity) -> Result<Batch, Outage> {
-        let alive: BTreeMap<&Text, &Member> =
-            alive.iter().map(|member| (&member.name, member)).collect_tree();
+        let alive: VecMap<&Text, &Member> = alive.iter().map(|member| (&member.name, member)).collect();
         let skip_reason = |node: &Text| match alive.get(node) {
             _ if self.query.filter_nodes.is_some() => None,
             None => Some("the member is not alive, or no longer matches"),
@@ -170,7 +171,7 @@ impl Planner<'_> {
         let is_last = |node: &Text| self.last.as_ref() == Some(node);
 
         let mut order = remaining.to_vec();
-        order.sort_by_cached_key(|node| {
+        sort_by_key(&mut order, |node| {
             // A node that would be skipped keeps its place, because it may return before its turn.
             let rank =
                 if skip_reason(node).is_some() { Rank::Healthy } else { capacity.rank(&node.to_string()) };

@@ -5,7 +5,7 @@
 
 use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom_agent::command_line::CollectTree;
+use serfdom_agent::command_line::{CollectTree, VecSet};
 
 use super::execution::{Addressing, Execution};
 use super::planner::{Batch, Plan, Planner};
@@ -72,7 +72,7 @@ pub(super) async fn run(
         selected: members.iter().map(|member| member.name.to_string()).collect_tree(),
         // All calls pass through this agent, and a reboot of its machine ends the command.
         last: reboot.as_ref().map(|reboot| reboot.local.clone()),
-        protected: BTreeSet::new(),
+        protected: VecSet::new(),
     };
     let report = Report::new(members.len(), Detail::Brief);
     let remaining = members.into_iter().map(|member| member.name).collect();

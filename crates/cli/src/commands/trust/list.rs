@@ -2,6 +2,7 @@
 
 use serde_json::json;
 use serfdom::trust::Role;
+use serfdom_agent::command_line::sort_by;
 use serfdom_client::remote::trust::{Member, Overview, Status};
 
 use crate::commands::admin::required_status;
@@ -16,7 +17,7 @@ const NAMED_MAX: usize = 8;
 
 pub(super) async fn run(flags: &Flags, out: &mut Output) -> Result {
     let mut status = required_status(&connect_to_read(flags).await?).await?;
-    status.invitations.sort_by(|a, b| a.names.cmp(&b.names));
+    sort_by(&mut status.invitations, |a, b| a.names.cmp(&b.names));
 
     let Status { cluster, audit, roles, invitations, revoked, unverified, .. } = &*status;
     let document = json!({

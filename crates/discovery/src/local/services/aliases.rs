@@ -2,9 +2,8 @@
 //!
 //! Their outputs quote no other output, which would grow without end in a cycle.
 
-use std::collections::BTreeMap;
-
 use serfdom_proto::swim::Instant;
+use serfdom_proto::vec_map::VecMap;
 
 use super::Services;
 use super::running_check::RunningCheck;
@@ -49,7 +48,7 @@ impl Services {
         let of_node = other_checks(NODE_ID, is_drained);
 
         let mut aliases = Vec::new();
-        let mut followers = BTreeMap::<&str, Vec<usize>>::new();
+        let mut followers = VecMap::<&str, Vec<usize>>::new();
         for (owner, index, running) in self.checks.aliases() {
             let Some(target) = local_target(running, name) else { continue };
             let mut outcome = of_node.clone();
@@ -65,7 +64,7 @@ impl Services {
             }
             aliases.push(LocalAlias { owner, index, outcome });
         }
-        spread(&mut aliases, &followers);
+        spread(&mut aliases, followers);
 
         let outcomes: Vec<_> =
             aliases.into_iter().map(|it| (it.owner.to_owned(), it.index, it.outcome)).collect();
@@ -98,7 +97,7 @@ impl Services {
 
     /// Updates the aliases of targets on other nodes. `name` is that of this node.
     pub(in crate::local) fn update_remote_aliases(&mut self, name: &str, catalog: &Catalog, now: Instant) {
-        let mut nodes = BTreeMap::new();
+        let mut nodes = VecMap::new();
         for RemoteAlias { owner, index, node, service } in self.remote_aliases(name) {
             let outcome = match *nodes.entry(node.clone()).or_insert_with(|| find_node(catalog, &node)) {
                 Some(member) => remote_outcome(member, &service),
@@ -127,7 +126,7 @@ fn local_target<'a>(running: &'a RunningCheck, name: &str) -> Option<&'a str> {
 }
 
 /// Passes each problem on to the aliases that follow its owner. That ends, because an alias worsens at most twice.
-fn spread(aliases: &mut [LocalAlias<'_>], followers: &BTreeMap<&str, Vec<usize>>) {
+fn spread(aliases: &mut [LocalAlias<'_>], followers: VecMap<&str, Vec<usize>>) {
     let mut waiting: Vec<usize> =
         (0..aliases.len()).filter(|&at| aliases[at].outcome.status != Passing).collect();
     while let Some(at) = waiting.pop() {

@@ -1,8 +1,9 @@
 //! All checks of this node and of its services, with indexes, so that no result reads the checks of other services.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serfdom_proto::swim::Instant;
+use serfdom_proto::vec_map::{VecMap, VecSet};
 
 use super::running_check::RunningCheck;
 use crate::definition::NODE_ID;
@@ -12,9 +13,9 @@ use crate::local::actions::CheckKey;
 #[derive(Default)]
 pub(super) struct CheckTable {
     /// By owner: first the checks of its definition in their order, then those that set the tag, sorted by name.
-    rows: BTreeMap<String, Vec<RunningCheck>>,
+    rows: VecMap<String, Vec<RunningCheck>>,
     /// The next deadline of each owner that has one.
-    deadlines: BTreeSet<(Instant, String)>,
+    deadlines: VecSet<(Instant, String)>,
     /// The owners of a check that has no result.
     undecided: BTreeSet<String>,
     /// The owners of an alias check.

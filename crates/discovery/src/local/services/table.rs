@@ -1,6 +1,6 @@
 //! The entries of the services, with indexes. So no change of one service reads the others.
 
-use std::collections::BTreeMap;
+use serfdom_proto::vec_map::VecMap;
 
 use super::entry::LocalService;
 use crate::definition::Definition;
@@ -10,7 +10,7 @@ use crate::service::CheckResult;
 #[derive(Default)]
 pub(super) struct Table {
     /// By ID.
-    entries: BTreeMap<String, LocalService>,
+    entries: VecMap<String, LocalService>,
     check_ids: CheckIds,
     room: Room,
 }

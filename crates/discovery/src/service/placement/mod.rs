@@ -7,11 +7,12 @@
 mod tests;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::state::{MEMBER_STATE_BYTES_MAX, MemberState};
-use serfdom_proto::trees::CollectTree;
+use serfdom_proto::trees::{CollectTree, sort_by_key};
+use serfdom_proto::vec_map::VecMap;
 
 use super::announcement::{
     CHECKS_KEY, PROBLEMS_KEY, REGISTRY_KEY, Records, is_record, part_of, without_texts,
@@ -72,7 +73,7 @@ fn place_after(state: &MemberState, records: &Records, earlier: &Layout) -> Vec<
         changes.extend(unchanged.map(|(key, record)| (key, Some(record))));
     }
 
-    let mut parts = BTreeMap::new();
+    let mut parts = VecMap::new();
     for &(key, record) in &changes {
         let number = part_of(key);
         parts.entry(number).or_insert_with(|| Draft::of(state, number)).set(key, record.map(Cow::Borrowed));
@@ -93,7 +94,7 @@ fn copy_to_first_part<'a>(
     let mut first = Draft::of(state, 0);
 
     // A service that old agents see keeps its place.
-    changes.sort_by_key(|(key, _)| !first.records.contains_key(key) && !earlier.copies.contains(*key));
+    sort_by_key(&mut changes, |(key, _)| !first.records.contains_key(key) && !earlier.copies.contains(*key));
     for &(key, _) in &changes {
         first.set(key, None);
     }
@@ -117,19 +118,19 @@ fn copy_to_first_part<'a>(
 /// One part with changes.
 struct Draft<'a> {
     number: u8,
-    records: BTreeMap<&'a str, Cow<'a, [u8]>>,
+    records: VecMap<&'a str, Cow<'a, [u8]>>,
     /// The sum of the keys and the records.
     bytes: usize,
     /// What the part has had for each key that was set.
-    replaced: BTreeMap<&'a str, Record<'a>>,
+    replaced: VecMap<&'a str, Record<'a>>,
 }
 
 impl<'a> Draft<'a> {
     fn of(state: &'a MemberState, number: u8) -> Self {
         let pairs = state.part(number).into_iter().flat_map(MemberState::iter);
-        let records: BTreeMap<_, _> = pairs.map(|(key, record)| (key, Cow::Borrowed(record))).collect_tree();
+        let records: VecMap<_, _> = pairs.map(|(key, record)| (key, Cow::Borrowed(record))).collect();
         let bytes = records.iter().map(|(key, record)| key.len() + record.len()).sum();
-        Self { number, records, bytes, replaced: BTreeMap::new() }
+        Self { number, records, bytes, replaced: VecMap::new() }
     }
 
     fn fits(&self) -> bool {
@@ -154,7 +155,8 @@ impl<'a> Draft<'a> {
         self.set(key, without_texts(key, record).map(Cow::Owned));
         while key == CHECKS_KEY
             && !self.fits()
-            && let Some(&service) = self.records.keys().rfind(|other| is_record(other) && **other != key)
+            && let Some((&service, _)) =
+                self.records.iter().rfind(|(other, _)| is_record(other) && **other != key)
         {
             self.set(service, None);
         }

@@ -1,5 +1,6 @@
 //! What new and old agents see of the records of a simulated node.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serfdom_proto::serf::state::Write;

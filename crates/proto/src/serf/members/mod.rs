@@ -24,7 +24,6 @@ mod log;
 pub(super) mod name_conflict;
 pub(super) mod table;
 
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -45,7 +44,7 @@ use crate::serf::output::broadcast::QueueKind;
 use crate::serf::resumption::SavedMember;
 use crate::serf::snapshot::Snapshot;
 use crate::swim::{self, Address, Identity, Instant, LoggedName, Name, Origin, Peer, Severity, Topic};
-use crate::trees::CollectTree;
+use crate::vec_map::VecMap;
 use crate::wire::serf::{Join, Leave, PushPull};
 use crate::wire::{MessageKind, tags};
 
@@ -564,10 +563,10 @@ impl Members {
 }
 
 /// The members that have left according to a full state, each with the time of its latest intent.
-pub(crate) type LeftMembers<'a> = BTreeMap<&'a [u8], u64>;
+pub(crate) type LeftMembers<'a> = VecMap<&'a [u8], u64>;
 
 pub(crate) fn left_members<'a>(state: &PushPull<'a>) -> LeftMembers<'a> {
-    let mut left: LeftMembers<'a> = state.left_members.iter().map(|node| (node, 0)).collect_tree();
+    let mut left: LeftMembers<'a> = state.left_members.iter().map(|node| (node, 0)).collect();
     for (node, ltime) in state.status_ltimes.iter() {
         if let Some(time) = left.get_mut(node) {
             *time = ltime;

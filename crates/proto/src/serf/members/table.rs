@@ -2,7 +2,6 @@
 //! status.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::BuildHasher;
@@ -16,6 +15,7 @@ use crate::serf::condition::{Cause, Condition};
 use crate::serf::member::{Member, Status};
 use crate::serf::members::intents::{Intent, IntentSource};
 use crate::swim::{Address, Identity, Instant, MemberList, Name, Occupant, Others, Peer};
+use crate::vec_map::VecSet;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Record {
@@ -134,7 +134,7 @@ pub(crate) struct Table {
     /// Number of unreachable members.
     unreachable: usize,
     /// Failed and left members, by the time of that change.
-    gone: BTreeSet<(Instant, Name)>,
+    gone: VecSet<(Instant, Name)>,
     version: u64,
     /// The members that have changed since they were last taken. `None` if the driver does not take them.
     changed: Option<Vec<Name>>,
@@ -149,7 +149,7 @@ impl Table {
             hasher: FixedState::with_seed(seed),
             counts: [0; 5],
             unreachable: 0,
-            gone: BTreeSet::new(),
+            gone: VecSet::new(),
             version: 1,
             changed: None,
         }

@@ -6,13 +6,13 @@ mod admin;
 mod replicated;
 mod trust;
 
-use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
+use crate::outlined::Outlined;
 use crate::serf::command::{Command, Failure, Outcome};
 use crate::serf::condition::Condition;
 use crate::serf::config::{Config, ConfigError, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
@@ -41,6 +41,7 @@ use crate::swim::{
     self, CommandId, Cx, Gossip, Input, Instant, Machine, Name, Output, Peer, Reason, Rng, Severity, Step,
     Topic,
 };
+use crate::trees::sort_by;
 
 /// Version of the gossip protocol. All versions of the Serf protocol use this one.
 const GOSSIP_VERSION: u8 = 2;
@@ -82,8 +83,8 @@ const GOSSIP_VERSION: u8 = 2;
 #[debug("Node({gossip:?}, {})", layer.context().state())]
 pub struct Node {
     // Boxed, so that a move of the node copies no kilobytes to the stack.
-    gossip: Box<Gossip>,
-    layer: Box<Layer>,
+    gossip: Outlined<Gossip>,
+    layer: Outlined<Layer>,
     tasks: Tasks,
     leave: PendingLeave,
     has_withheld_state: bool,
@@ -118,8 +119,8 @@ impl Node {
 
         let mut rng = Rng::from_seed(seed);
         let gossip_seed = rng.seed();
-        let mut layer = Box::new(Layer::new(config, rng, now));
-        let mut gossip = Box::new(Gossip::new(gossip_config, gossip_seed, now, &mut *layer)?);
+        let mut layer = Outlined::new(Layer::new(config, rng, now));
+        let mut gossip = Outlined::new(Gossip::new(gossip_config, gossip_seed, now, &mut *layer)?);
 
         if let Some(site) = &layer.context().config().site {
             gossip.set_site(site.as_str().into(), mark::place);
@@ -177,9 +178,13 @@ impl Node {
 
     /// All known members, whatever their status, sorted by name.
     pub fn members(&self) -> Vec<Member> {
-        let mut members: Vec<Member> = self.table().iter().map(Record::to_member).collect();
-        members.sort_unstable_by(|a, b| a.name.cmp(&b.name));
-        members
+        self.sorted_records().into_iter().map(Record::to_member).collect()
+    }
+
+    fn sorted_records(&self) -> Vec<&Record> {
+        let mut records: Vec<&Record> = self.table().iter().collect();
+        sort_by(&mut records, |a, b| a.name().cmp(b.name()));
+        records
     }
 
     /// The members that failed while this node was cut off, as they were before, sorted by name. Empty unless
@@ -218,10 +223,7 @@ impl Node {
 
     /// Like [`Node::members`], with the condition of each member.
     pub fn conditions(&self) -> Vec<(Member, Condition)> {
-        let mut members: Vec<_> =
-            self.table().iter().map(|record| (record.to_member(), record.condition())).collect();
-        members.sort_unstable_by(|(a, _), (b, _)| a.name.cmp(&b.name));
-        members
+        self.sorted_records().into_iter().map(|record| (record.to_member(), record.condition())).collect()
     }
 
     /// The condition of the member with this name.
@@ -532,8 +534,8 @@ impl Node {
                     return self.leave.end_intent();
                 }
 
-                let intent =
-                    self.layer.declare_leave(&LeaveRequest { name: self.name().clone(), prune: false });
+                let request = LeaveRequest { name: self.name().clone(), prune: false };
+                let intent = self.layer.declare_leave(&request);
                 if self.table().has_alive_peers(self.name()) && self.fits_in_datagram(&intent) {
                     self.start_broadcast(Task::LeaveIntent, &intent);
                 } else {

@@ -5,7 +5,7 @@
 //! A window opens with the first held event. It closes after its full period, or earlier when no further
 //! event arrives for the quiescent period. Then all held events are reported and removed.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
@@ -17,7 +17,8 @@ use crate::serf::event::{Event, MemberChange, MemberEvent, UserEvent};
 use crate::serf::mark;
 use crate::serf::member::Status;
 use crate::swim::{EVENTS_KEPT, Instant, Name};
-use crate::trees::sort_by_number;
+use crate::trees::sort_by_key;
+use crate::vec_map::VecMap;
 
 /// Most bytes of user events held. Each event costs its name, its payload and [`EVENT_BYTES`]. An event that
 /// does not fit closes the window early, so none is lost.
@@ -32,16 +33,16 @@ pub(crate) struct Outbox {
     events: VecDeque<Event>,
     member_window: Window,
     /// The latest change of each member in this window.
-    changes: BTreeMap<Name, MemberChange>,
+    changes: VecMap<Name, MemberChange>,
     /// Most changes held. The table has at most this many members at a time. But more names can change within
     /// one window, because members can be removed from the table while their events are held.
     changes_max: usize,
     /// The last reported change of each member. A member whose reap is reported is removed, so there are no
     /// more entries than members known and held.
-    reported: BTreeMap<Name, MemberChange>,
+    reported: VecMap<Name, MemberChange>,
     user_window: Window,
     /// The held user events: for each name, those with the latest Lamport time. No list is empty.
-    user_events: BTreeMap<Name, Vec<UserEvent>>,
+    user_events: VecMap<Name, Vec<UserEvent>>,
     user_bytes: usize,
     /// After [`Outbox::keep_back`]: the member events and user events that the successor of this node reports.
     kept: Option<Vec<Event>>,
@@ -52,11 +53,11 @@ impl Outbox {
         Self {
             events: VecDeque::new(),
             member_window: Window::new(config.coalesce_period, config.quiescent_period),
-            changes: BTreeMap::new(),
+            changes: VecMap::new(),
             changes_max: config.gossip.limits.max_members.max(1),
-            reported: BTreeMap::new(),
+            reported: VecMap::new(),
             user_window: Window::new(config.user_coalesce_period, config.user_quiescent_period),
-            user_events: BTreeMap::new(),
+            user_events: VecMap::new(),
             user_bytes: 0,
             kept: None,
         }
@@ -177,12 +178,7 @@ impl Outbox {
             change.kind != Reap
         });
 
-        if changes.len() > self.reported.len() {
-            // One pass over both is quicker than a search for each member, and fills the nodes of the tree.
-            self.reported.append(&mut changes);
-        } else {
-            self.reported.extend(changes);
-        }
+        self.reported.extend(changes);
 
         for batch in batches {
             if !batch.members.is_empty() {
@@ -196,7 +192,7 @@ impl Outbox {
         self.user_bytes = 0;
 
         let mut groups: Vec<Vec<UserEvent>> = mem::take(&mut self.user_events).into_values().collect();
-        sort_by_number(&mut groups, |group| group[0].ltime);
+        sort_by_key(&mut groups, |group| group[0].ltime);
         for event in groups.into_iter().flatten() {
             self.push(Event::User(event));
         }

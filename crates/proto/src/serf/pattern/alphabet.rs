@@ -3,10 +3,11 @@
 //! A class such as `\pL` compiles to many kilobytes, once for each repetition. But an expression distinguishes only a
 //! few groups of characters. One character can stand for its whole group, in the classes and in the text.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind};
+
+use crate::vec_map::{VecMap, VecSet};
 
 /// Most different classes with characters outside of ASCII. Each has one bit in the key of a group.
 const CLASSES_MAX: usize = u64::BITS as usize;
@@ -25,9 +26,9 @@ impl Alphabet {
         let mut sets = Sets::default();
         sets.collect(hir)?;
 
-        let mut representatives = BTreeMap::new();
+        let mut representatives = VecMap::new();
         let mut ranges = Vec::new();
-        for &first in sets.boundaries().range(FIRST_NON_ASCII..) {
+        for &first in sets.boundaries().iter().filter(|first| **first >= FIRST_NON_ASCII) {
             let representative = if sets.literals.contains(&first) {
                 first
             } else {
@@ -64,7 +65,7 @@ impl Alphabet {
 #[derive(Default)]
 struct Sets<'a> {
     classes: Vec<&'a ClassUnicode>,
-    literals: BTreeSet<char>,
+    literals: VecSet<char>,
 }
 
 impl<'a> Sets<'a> {
@@ -85,12 +86,12 @@ impl<'a> Sets<'a> {
     }
 
     /// The characters at which a set begins, and those that follow its end.
-    fn boundaries(&self) -> BTreeSet<char> {
+    fn boundaries(&self) -> VecSet<char> {
         let classes = self.classes.iter().flat_map(|class| class.iter());
         let classes = classes.map(|range| (range.start(), range.end()));
         let literals = self.literals.iter().map(|&c| (c, c));
 
-        let mut boundaries = BTreeSet::from([FIRST_NON_ASCII]);
+        let mut boundaries = VecSet::from([FIRST_NON_ASCII]);
         for (first, last) in classes.chain(literals) {
             boundaries.insert(first);
             boundaries.extend((last..=char::MAX).nth(1));
@@ -132,7 +133,8 @@ mod tests {
     use alloc::string::ToString;
     use alloc::vec;
 
-    use regex_automata::meta::Regex;
+    use regex_automata::nfa::thompson::NFA;
+    use regex_automata::nfa::thompson::pikevm::PikeVM;
 
     use super::*;
 
@@ -152,16 +154,19 @@ mod tests {
         ] {
             let hir = regex_syntax::parse(expression).unwrap();
             let alphabet = Alphabet::of(&hir).unwrap();
-            let compile = |hir: &Hir| Regex::builder().build_from_hir(hir).unwrap();
+            let compile =
+                |hir: &Hir| PikeVM::new_from_nfa(NFA::compiler().build_from_hir(hir).unwrap()).unwrap();
             let (whole, reduced) = (compile(&hir), compile(&alphabet.reduce(&hir)));
+
+            let (mut whole_cache, mut reduced_cache) = (whole.create_cache(), reduced.create_cache());
 
             let mut matches = 0;
             for first in &pieces {
                 for second in &pieces {
                     let text = [&first[..], second].concat();
-                    let is_match = whole.is_match(&text);
+                    let is_match = whole.is_match(&mut whole_cache, &text);
                     assert_eq!(
-                        reduced.is_match(&alphabet.encode(&text)),
+                        reduced.is_match(&mut reduced_cache, &alphabet.encode(&text)),
                         is_match,
                         "{expression}: {text:x?}"
                     );

@@ -8,8 +8,8 @@ use alloc::string::String;
 use core::convert::Infallible;
 use core::fmt;
 
-use regex_automata::meta::Regex;
-use regex_automata::nfa::thompson::WhichCaptures;
+use regex_automata::nfa::thompson::pikevm::PikeVM;
+use regex_automata::nfa::thompson::{NFA, WhichCaptures};
 use regex_syntax::ast::parse::Parser;
 use regex_syntax::ast::{self, Ast, ClassSetBinaryOp, ClassSetItem, Flag};
 use regex_syntax::hir::Hir;
@@ -40,7 +40,8 @@ const PARSE_COST: u64 = 144;
 /// ```
 #[derive(Debug, Clone)]
 pub struct Pattern {
-    regex: Regex,
+    /// The simplest engine of the crate `regex`. Tags are short, so the others would only add code.
+    regex: PikeVM,
     /// Set if the expression is too large for the whole of Unicode.
     alphabet: Option<Alphabet>,
 }
@@ -134,12 +135,12 @@ impl Pattern {
         let mut translator = TranslatorBuilder::new().utf8(false).build();
         let hir = translator.translate(&text, &tree).map_err(|error| invalid(error.kind()))?;
         // With captures, matching needs memory for each group in each state: up to hundreds of megabytes.
-        let config = Regex::config()
+        let config = NFA::config()
             .which_captures(WhichCaptures::Implicit)
             .nfa_size_limit(Some(compiled_max))
-            .utf8_empty(false);
-        let build = |hir: &Hir| match Regex::builder().configure(config.clone()).build_from_hir(hir) {
-            Ok(regex) => Ok(Some(regex)),
+            .utf8(false);
+        let build = |hir: &Hir| match NFA::compiler().configure(config.clone()).build_from_hir(hir) {
+            Ok(nfa) => PikeVM::new_from_nfa(nfa).map(Some).map_err(|error| invalid(&error)),
             Err(error) if error.size_limit().is_some() => Ok(None),
             Err(error) => Err(invalid(&error)),
         };
@@ -158,9 +159,10 @@ impl Pattern {
 
     /// Whether the expression matches somewhere in the text.
     pub fn matches(&self, text: &[u8]) -> bool {
+        let cache = &mut self.regex.create_cache();
         match &self.alphabet {
-            Some(alphabet) => self.regex.is_match(&alphabet.encode(text)),
-            None => self.regex.is_match(text),
+            Some(alphabet) => self.regex.is_match(cache, &alphabet.encode(text)),
+            None => self.regex.is_match(cache, text),
         }
     }
 }

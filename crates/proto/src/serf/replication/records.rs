@@ -1,6 +1,5 @@
 //! What the admin key has signed. Only a node with a credential has these records.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -18,6 +17,7 @@ use crate::serf::trust::records::Need;
 use crate::serf::trust::{self, Right, TrustError};
 use crate::serf::verifier::{Verifier, check_record};
 use crate::swim::{Host, Name};
+use crate::vec_map::VecSet;
 
 /// The records as entries. The verifier has their content.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ pub(super) struct RecordSet {
     /// Whether a record has arrived since the other parts were last informed.
     has_news: bool,
     /// The live members whose repairs have had the records of another admin key.
-    foreign: BTreeSet<Name>,
+    foreign: VecSet<Name>,
 }
 
 /// What a new record means for the entries of the other sets.

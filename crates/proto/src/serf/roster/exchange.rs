@@ -1,6 +1,5 @@
 //! The roster in a full state.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -13,7 +12,7 @@ use crate::serf::members::left_members;
 use crate::serf::members::table::Table;
 use crate::serf::message::{append_key, decode};
 use crate::swim::{Address, Name};
-use crate::trees::CollectTree;
+use crate::vec_map::VecSet;
 use crate::wire::serf::PushPull;
 use crate::wire::value::messages;
 use crate::wire::{List, MessageKind, Reader};
@@ -99,7 +98,7 @@ impl Roster {
         let confirmed = (is_same_cluster && theirs.is_complete && !own.is_caught_up).then(|| {
             let counted =
                 entries().filter(|entry| AbsenceKind::parse(entry.kind).is_some_and(AbsenceKind::counts));
-            counted.map(|entry| entry.name).chain(members_in(state)).collect_tree()
+            counted.map(|entry| entry.name).chain(members_in(state)).collect()
         });
         if let Some(confirmed) = &confirmed {
             self.expire_unheard_except(confirmed);
@@ -131,7 +130,7 @@ impl Roster {
         leaves
     }
 
-    fn expire_unheard_except(&mut self, confirmed: &BTreeSet<&[u8]>) {
+    fn expire_unheard_except(&mut self, confirmed: &VecSet<&[u8]>) {
         let unheard = self.named().filter(|(_, absence)| absence.kind == AbsenceKind::Unheard);
         for name in Vec::from_iter(unheard.map(|(name, _)| name.clone())) {
             if !confirmed.contains(name.as_bytes()) {

@@ -45,7 +45,7 @@ fn format_1_is_read_whole_and_written_alike() {
     let Some(crate::serf::snapshot::Write::Append { lines, .. }) = recorder.close() else {
         panic!("no lines")
     };
-    let written: BTreeSet<_> = str::from_utf8(&lines).unwrap().lines().collect();
+    let written: VecSet<_> = str::from_utf8(&lines).unwrap().lines().collect();
     assert_eq!(written, FORMAT_1.lines().skip(2).collect());
 }
 

@@ -5,7 +5,6 @@
 //!
 //! The first record after a pause is written at once, later ones [`FLUSH_INTERVAL`] after the previous write.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
@@ -16,7 +15,7 @@ use super::replay::Snapshot;
 use crate::serf::absence::{Absence, AbsenceKind};
 use crate::serf::stats::Stats;
 use crate::swim::{Address, Instant, Name};
-use crate::trees::CollectTree;
+use crate::vec_map::{VecMap, VecSet};
 
 /// Minimum time between two writes. A process that is killed loses the records of this time.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(50);
@@ -56,11 +55,11 @@ pub(crate) struct Recorder {
     me: Name,
     rejoin_after_leave: bool,
     /// The members in the file once all lines are written. Includes the local node.
-    known: BTreeMap<Name, Address>,
+    known: VecMap<Name, Address>,
     /// The failed members among them that are kept because no other member is present.
-    kept: BTreeSet<Name>,
+    kept: VecSet<Name>,
     /// The roster in the file once all lines are written.
-    roster: BTreeMap<Name, Absence>,
+    roster: VecMap<Name, Absence>,
     /// The clocks in the file once all lines are written, indexed by [`Clock`].
     clocks: [u64; 3],
     /// Whether the file states that the event clock is 0.
@@ -113,7 +112,7 @@ impl Recorder {
         Self {
             me,
             rejoin_after_leave: snapshot.rejoin_after_leave,
-            known: snapshot.known.into_iter().collect_tree(),
+            known: snapshot.known.into_iter().collect(),
             roster: snapshot.roster,
             clocks: [snapshot.member_clock, snapshot.event_clock, snapshot.query_clock],
             has_zero_event_clock: snapshot.has_zero_event_clock,
@@ -226,9 +225,9 @@ impl Recorder {
         }
         self.left = Some(self.clocks[Clock::Member as usize]);
         if !self.rejoin_after_leave {
-            self.known = BTreeMap::new();
+            self.known = VecMap::new();
         }
-        self.kept = BTreeSet::new();
+        self.kept = VecSet::new();
         self.write(&Record::Leave);
         self.sync = true;
     }

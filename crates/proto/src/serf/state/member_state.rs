@@ -1,6 +1,5 @@
 //! The state that one member owns: a small map of keys to bytes.
 
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -8,7 +7,7 @@ use core::{fmt, iter};
 
 use crate::serf::state::error::StateError;
 use crate::serf::state::limits::{KEY_MAX, MEMBER_STATE_BYTES_MAX, MEMBER_STATE_KEYS_MAX};
-use crate::trees::CollectTree;
+use crate::vec_map::VecMap;
 use crate::wire::{Dialect, Reader, Writer};
 
 /// The keys and values that a member has set, sorted by key. Cloning does not copy them.
@@ -95,7 +94,7 @@ impl MemberState {
         &'a self,
         changes: impl IntoIterator<Item = Change<'a>>,
     ) -> Result<Self, StateError> {
-        let changes: BTreeMap<&str, Option<&[u8]>> = changes.into_iter().collect_tree();
+        let changes: VecMap<&str, Option<&[u8]>> = changes.into_iter().collect();
         changes.keys().try_for_each(|key| check_key(key))?;
 
         let kept = pairs(&self.encoded).map(|(key, value)| (key, Some(value)));

@@ -1,8 +1,9 @@
 //! [`Floor`]: which entries the collections of a cluster have ended.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::iter;
+
+use crate::vec_map::VecMap;
 
 /// Most keys that a floor names. They fill its record.
 const KEYS_MAX: usize = 4000;
@@ -16,7 +17,7 @@ pub(crate) struct Floor {
     /// Up to this stamp the keys were too many to name, so the floor covers all of them.
     pub(crate) all_until: u64,
     /// The stamp of each later forgotten deletion, by the hash of its key.
-    deletions: BTreeMap<u64, u64>,
+    deletions: VecMap<u64, u64>,
 }
 
 impl Floor {
@@ -25,7 +26,7 @@ impl Floor {
         let mut numbers = value.as_chunks().0.iter().map(|number| u64::from_be_bytes(*number));
         let all_until = numbers.next().map_or(stamp, |until| until.min(stamp));
 
-        let mut deletions = BTreeMap::new();
+        let mut deletions = VecMap::new();
         deletions.extend(iter::from_fn(|| Some((numbers.next()?, numbers.next()?.min(stamp)))));
         Self { stamp, all_until, deletions }
     }

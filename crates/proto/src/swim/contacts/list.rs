@@ -1,6 +1,6 @@
 //! The list of contacts, and the choice of those to call.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::slice;
 use core::time::Duration;
@@ -10,7 +10,8 @@ use crate::swim::contacts::surroundings::{Occupant, Surroundings};
 use crate::swim::identity::{Address, Name, Peer};
 use crate::swim::seeds::{ListId, SeedCommand, SeedOrigin, SeedState};
 use crate::swim::time::Instant;
-use crate::trees::sort_by_number;
+use crate::trees::sort_by_key;
+use crate::vec_map::{VecMap, VecSet};
 
 /// Most missing members. The one that was lost first is dropped first.
 pub(super) const MISSING_MAX: usize = 256;
@@ -34,9 +35,9 @@ pub(crate) struct Callee {
 #[derive(Debug, Default)]
 pub(super) struct ContactList {
     /// The member table and the snapshot limit those that are not missing.
-    members: BTreeMap<Name, Contact>,
+    members: VecMap<Name, Contact>,
     /// The missing members, by the time of their loss.
-    missing: BTreeSet<(Instant, Name)>,
+    missing: VecSet<(Instant, Name)>,
     seeds: Vec<Seed>,
     /// The addresses of each host name that has several, latest first.
     hosts: VecDeque<Vec<Address>>,
@@ -357,7 +358,7 @@ fn draw<'a>(
     if granted(reason) < wanted(reason) {
         // Recent losses are more likely: members of another part of the cluster disappear together, and older
         // entries are often machines that no longer exist.
-        sort_by_number(&mut candidates, |contact| u64::MAX - contact.since.as_nanos());
+        sort_by_key(&mut candidates, |contact| u64::MAX - contact.since.as_nanos());
         let newest = 1 + cx.rng.below(candidates.len());
         candidates.truncate(newest);
     }

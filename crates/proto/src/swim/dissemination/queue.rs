@@ -11,7 +11,6 @@
 //! a command that completes when the urgent transmissions are done.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::mem;
 use core::ops::Bound;
@@ -23,6 +22,7 @@ use crate::swim::broadcast::{Backlog, Lane, Phase, Recipient};
 use crate::swim::command::CommandId;
 use crate::swim::identity::Name;
 use crate::swim::origin::Origin;
+use crate::vec_map::{VecMap, VecSet};
 
 /// Which message is sent first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -132,12 +132,11 @@ struct Selected {
 #[derive(Debug, Clone, Default)]
 pub struct TransmitQueue {
     order: Order,
-    /// The trees hold only indexes. Their nodes are about half empty, which would double the memory of the
-    /// entries.
+    /// The order holds only indexes, because a message changes its rank with each transmission.
     entries: Slab<Entry>,
-    ranks: BTreeSet<Rank>,
-    /// A tree, not a hash table: attackers could choose names that collide.
-    by_subject: BTreeMap<Name, u32>,
+    ranks: VecSet<Rank>,
+    /// Not a hash table: attackers could choose names that collide.
+    by_subject: VecMap<Name, u32>,
     next_id: u64,
     /// Total length of all messages.
     bytes: usize,
@@ -263,16 +262,14 @@ impl TransmitQueue {
     /// Appends the messages for one datagram to `selected`. Returns the number of bytes that they use.
     fn select(&self, to: &Recipient, overhead: usize, limit: usize, selected: &mut Vec<Selected>) -> usize {
         let first_repair = Rank { tier: REPAIR, age: 0, index: 0 };
-        let range = match to.phase {
-            None => (Bound::Unbounded, Bound::Unbounded),
-            Some(Phase::Urgent) => (Bound::Unbounded, Bound::Excluded(first_repair)),
-            Some(Phase::Repair) => (Bound::Included(first_repair), Bound::Unbounded),
-        };
+        let start =
+            if to.phase == Some(Phase::Repair) { Bound::Included(&first_repair) } else { Bound::Unbounded };
+        let is_in_phase = |rank: &&Rank| to.phase != Some(Phase::Urgent) || **rank < first_repair;
 
         let mut room = limit;
         let mut skipped = 0;
         let mut misfits = 0;
-        for &Rank { index, .. } in self.ranks.range(range) {
+        for &Rank { index, .. } in self.ranks.iter_from(start).take_while(is_in_phase) {
             if room <= overhead || misfits == MISFITS_MAX || skipped == SKIPPED_MAX {
                 break;
             }

@@ -12,8 +12,9 @@
 //! Claims of the peer with the most waiting claims are dialled last, and dropped first when there are
 //! [`CLAIMS_MAX`].
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::ops::Bound;
 use core::time::Duration;
 
 use crate::swim::backoff::Backoff;
@@ -76,9 +77,9 @@ struct Entry {
 /// Claims of peers about other nodes that are not verified yet.
 #[derive(Debug, Default)]
 pub(super) struct Verifier {
-    entries: BTreeMap<Subject, Entry>,
+    entries: VecMap<Subject, Entry>,
     /// Claims that wait for a dial, in the order of the dials.
-    waiting: BTreeMap<Rank, Subject>,
+    waiting: VecMap<Rank, Subject>,
     /// Claims whose last dial failed, ordered by the time of the next attempt.
     paused: TimeMap<Subject>,
     active_dials: usize,
@@ -206,7 +207,10 @@ impl Verifier {
 
         let lowest_address = Address { host: Host::V4([0; 4]), port: 0 };
         let first = Subject { name: name.into(), addr: lowest_address };
-        let of_node = self.entries.range(first..).take_while(|(subject, _)| subject.name.as_bytes() == name);
+        let of_node = self
+            .entries
+            .iter_from(Bound::Included(&first))
+            .take_while(|(subject, _)| subject.name.as_bytes() == name);
         let outdated = of_node.filter(|(_, entry)| entry.claim.incarnation <= incarnation);
         let outdated: Vec<Subject> = outdated.map(|(subject, _)| subject.clone()).collect();
 

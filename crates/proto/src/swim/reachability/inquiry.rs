@@ -24,7 +24,7 @@ use crate::swim::reachability::timing::{is_late, step};
 use crate::swim::reachability::verdicts::Verdicts;
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
-use crate::trees::sort_by_number;
+use crate::trees::sort_by_key;
 use crate::vec_map::VecMap;
 
 /// Rounds with a dial and requests. The later ones replace lost packets, and observers that are down.
@@ -306,7 +306,7 @@ fn choose_observers(env: &Env, cx: &Cx<'_>, view: &View, slot: Slot) -> Vec<Obse
     let observers = members.observers(slot).take(env.config().observers);
 
     let mut others: Vec<Slot> = observers.filter(|observer| *observer != view.me()).collect();
-    sort_by_number(&mut others, |observer| u64::from(!cx.detects_unreachable(&members[*observer])));
+    sort_by_key(&mut others, |observer| u64::from(!cx.detects_unreachable(&members[*observer])));
     others.into_iter().map(|slot| Observer { slot, peer: members[slot].peer() }).collect()
 }
 

@@ -157,7 +157,7 @@ impl Serf {
     /// # Cancel safety
     /// Dropping the future stops the node, and frees its port.
     pub async fn start(config: Config) -> Result<(Self, Events), StartError> {
-        Self::start_typed(config).await
+        start::start_untyped(config).await
     }
 
     /// Like [`Serf::start`], for the agent, which answers calls and announces its version itself.

@@ -2,7 +2,6 @@
 //!
 //! A watch holds each key at most once, so a slow reader misses nothing and takes bounded memory.
 
-use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::mem;
 use std::sync::Arc;
@@ -11,6 +10,7 @@ use std::task::{Context, Poll, ready};
 use serfdom_proto::serf::Node;
 use serfdom_proto::serf::state::StateError;
 use serfdom_proto::swim::Name;
+use serfdom_proto::vec_map::VecSet;
 
 use crate::driver::requests::Closed;
 use crate::driver::shared::SharedMachine;
@@ -45,7 +45,7 @@ impl Subject {
 #[derive(Debug)]
 pub(crate) enum Unread {
     Everything,
-    Keys(BTreeSet<Name>),
+    Keys(VecSet<Name>),
 }
 
 impl Unread {
@@ -104,7 +104,7 @@ impl Watch {
 
     fn take(&self, node: &Node) -> Result<Option<Unread>, StateError> {
         self.shared.subject.check_caught_up(node)?;
-        let unread = mem::replace(&mut *self.shared.unread.lock(), Unread::Keys(BTreeSet::new()));
+        let unread = mem::replace(&mut *self.shared.unread.lock(), Unread::Keys(VecSet::new()));
         Ok(if unread.is_empty() { None } else { Some(unread) })
     }
 }

@@ -1,5 +1,6 @@
 //! `TAG=PERCENT%`: decides which instances share which part of the traffic, and in which order they change.
 
+use serfdom_agent::command_line::VecMap;
 use serfdom_client::remote::health::HealthStatus;
 
 use super::percent::{EPSILON, Group, Part};
@@ -38,7 +39,7 @@ pub(super) fn plan(percents: &[(&str, f64)], pool: &Pool) -> Result<Vec<Step>, S
     )?;
     let unit = percent::unit(pool.selected().map(|instance| instance.weight));
 
-    let mut steps = BTreeMap::new();
+    let mut steps = VecMap::new();
     for (position, (instances, weights)) in instances.iter().zip(weights).enumerate() {
         let is_tagged = position < tags.len();
         for (instance, weight) in instances.iter().zip(weights.iter().map(|weight| weight * unit)) {

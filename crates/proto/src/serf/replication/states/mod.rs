@@ -25,7 +25,6 @@ use crate::serf::state::limits::MEMBER_STATES_BYTES_MAX;
 use crate::serf::state::member_state::{self, Change, MemberState};
 use crate::swim::Origin;
 use crate::swim::{Host, Name, Severity, Topic};
-use crate::trees::CollectTree;
 use crate::vec_map::VecMap;
 
 /// The state of a member that is gone is hidden.
@@ -151,8 +150,7 @@ impl MemberStates {
     ) {
         let before = self.member_state(cx.name().as_bytes());
         let numbers = before.further_parts().map(|(number, _)| number).chain([0]);
-        let mut parts: VecMap<u8, Vec<Change<'_>>> =
-            numbers.map(|number| (number, Vec::new())).collect_tree();
+        let mut parts: VecMap<u8, Vec<Change<'_>>> = numbers.map(|number| (number, Vec::new())).collect();
         for (number, key, value) in pairs {
             parts.entry(*number).or_default().push((key, Some(value)));
         }

@@ -9,7 +9,6 @@
 //! A complete disk makes the values readable before that. It is no proof for others: the disk may be old. After
 //! `stale_after`, the node serves the values of any complete disk that it can reach, as possibly stale.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::mem;
@@ -23,7 +22,7 @@ use crate::serf::replication::set::Set;
 use crate::serf::replication::sync::repair::Source;
 use crate::serf::replication::values::kinship::Kinship;
 use crate::swim::{Backoff, Instant, Name, Peer, SMALL_CLUSTER, Severity};
-use crate::vec_map::VecMap;
+use crate::vec_map::{VecMap, VecSet};
 
 /// The first pause between two rounds of questions. It doubles with each round, as does the number of peers.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
@@ -71,7 +70,7 @@ pub(crate) struct CatchUp {
     /// When an operator has accepted the current wait for values. Later progress does not prolong it.
     accepted_at: Option<Instant>,
     /// The peers that have exchanged no values since an operator's acceptance. This node no longer waits for them.
-    given_up: BTreeSet<Name>,
+    given_up: VecSet<Name>,
     /// For each set, the peers that had not caught up either, and whose entries this node has. Each has the size of
     /// the cluster that it knows of: a new node lacks that.
     consulted: [VecMap<Name, usize>; 4],
@@ -211,7 +210,8 @@ impl CatchUp {
 
         // A peer that is gone cannot correct its count when absent members expire.
         self.consulted[Set::Values as usize].retain(|name, _| table.is_present(name.as_bytes()));
-        self.size = seeds.map(|seeds| kinship.count_members(table) + kinship.foreign().len() + seeds.silent);
+        self.size =
+            seeds.map(|seeds| kinship.count_members(table) + kinship.foreign().count() + seeds.silent);
         let (peers_max, pause) = self.pace(cx, table);
         self.next_round = Some(cx.now() + pause);
         self.end_stalled_waits(cx, table, kinship);
@@ -344,7 +344,7 @@ impl CatchUp {
 
     fn compare_with_rest(&self, kinship: &Kinship) -> Ordering {
         // New nodes that cannot tell which cluster is theirs must not begin a further one.
-        let is_undecided = !kinship.lineage().is_settled && kinship.foreign().len() > 0;
+        let is_undecided = !kinship.lineage().is_settled && kinship.foreign().next().is_some();
         let Some(own) = self.size.filter(|_| !is_undecided) else { return Ordering::Less };
 
         let consulted = &self.consulted[Set::Values as usize];

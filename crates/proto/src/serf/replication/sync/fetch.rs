@@ -1,6 +1,5 @@
 //! Fetches single entries that gossip has announced, but could not carry. Whatever is dropped here, a repair finds.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -13,7 +12,6 @@ use crate::serf::replication::set::Set;
 use crate::serf::replication::sets::Sets;
 use crate::serf::state::entry::position;
 use crate::swim::{Instant, Name};
-use crate::trees::CollectTree;
 use crate::vec_map::VecMap;
 
 /// Most entries that wait for a fetch. A pull has room for this many spans.
@@ -24,7 +22,7 @@ const RUNNING_MAX: usize = 4;
 /// The entries to fetch, and the running fetches.
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
-    wanted: BTreeMap<(Set, Name), Wanted>,
+    wanted: VecMap<(Set, Name), Wanted>,
     /// By the ID of the request.
     running: VecMap<u64, Fetch>,
 }
@@ -41,7 +39,7 @@ pub(super) struct Wanted {
 #[derive(Debug)]
 struct Fetch {
     set: Set,
-    keys: BTreeMap<Name, Wanted>,
+    keys: VecMap<Name, Wanted>,
     due: Instant,
 }
 
@@ -71,11 +69,13 @@ impl Fetches {
             let set = *set;
             let holder = first.holder.clone();
 
-            let of_holder = self.wanted.extract_if(.., |(other, key), wanted| {
-                *other == set && wanted.holder == holder && is_due(set, key, wanted)
-            });
-            let mut keys: BTreeMap<Name, Wanted> =
-                of_holder.map(|((_, key), wanted)| (key, wanted)).collect_tree();
+            let mut keys = VecMap::new();
+            self.wanted.extract(
+                &mut |(other, key), wanted| {
+                    *other == set && wanted.holder == holder && is_due(set, key, wanted)
+                },
+                &mut |(_, key), wanted| _ = keys.insert(key, wanted),
+            );
             keys.retain(|key, wanted| {
                 sets.rival(set, key.as_bytes()).is_none_or(|stored| stored.stamp < wanted.stamp)
             });

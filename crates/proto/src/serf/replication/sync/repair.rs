@@ -8,7 +8,7 @@
 //!
 //! A peer with a higher floor has forgotten deletions. Its repair also finds the keys below that floor that it lacks.
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -19,6 +19,7 @@ use crate::serf::replication::messages::{Digests, encode, encode_pull};
 use crate::serf::replication::set::Set;
 use crate::serf::replication::store::COMPARED_MAX;
 use crate::swim::{Backoff, Instant, Name, Peer};
+use crate::vec_map::VecSet;
 
 /// The pause after a repair, as a fraction of the probe timeout. Under constant writes, digests differ often.
 const PAUSE_PART: u32 = 4;
@@ -70,7 +71,7 @@ struct Repair {
     pulled_until: u64,
     has_news: bool,
     /// The keys below the floor of the source that it has not shown yet.
-    doubtful: BTreeSet<Name>,
+    doubtful: VecSet<Name>,
     /// When the request times out.
     due: Instant,
     end: Instant,
@@ -114,7 +115,7 @@ pub(crate) struct Completed {
     pub(crate) source: Source,
     pub(crate) has_news: bool,
     /// The keys that were below the new floor, and that the source lacks.
-    pub(crate) unknown: BTreeSet<Name>,
+    pub(crate) unknown: VecSet<Name>,
 }
 
 impl Repairs {
@@ -244,7 +245,7 @@ impl Repairs {
             remaining,
             pulled_until: 0,
             has_news: false,
-            doubtful: BTreeSet::new(),
+            doubtful: VecSet::new(),
             due: cx.now() + timeout,
             end: cx.now() + timeout.saturating_mul(TIMEOUTS_MAX),
         });

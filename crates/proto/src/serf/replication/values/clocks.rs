@@ -3,7 +3,6 @@
 //! Digests carry the sender's date. A delayed message looks like a slow clock, so a difference counts only after a
 //! question with a quick reply. A node that most of its peers outvote uses their date.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
@@ -11,7 +10,8 @@ use core::time::Duration;
 use crate::serf::context::Context;
 use crate::serf::replication::quorum::is_majority;
 use crate::swim::{Instant, LoggedName, Name, Severity, Topic};
-use crate::vec_map::VecMap;
+use crate::trees::sort_by;
+use crate::vec_map::{VecMap, VecSet};
 
 const SECOND: i64 = 1_000_000_000;
 /// Clocks that differ by up to this many nanoseconds count as equal.
@@ -33,7 +33,7 @@ pub(super) struct Clocks {
     step: i64,
     /// How far most peers are from this node, if they outvote it. Else 0.
     correction: i64,
-    agreeing: BTreeSet<Name>,
+    agreeing: VecSet<Name>,
     differing: VecMap<Name, i64>,
     /// The peer and the time of each question, by its ID.
     questions: VecMap<u64, (Name, Instant)>,
@@ -119,7 +119,7 @@ impl Clocks {
 
         let mut votes: Vec<i64> = self.differing.values().copied().collect();
         votes.resize(votes.len() + self.agreeing.len() + 1, 0);
-        votes.sort_unstable();
+        sort_by(&mut votes, i64::cmp);
         let median = votes[votes.len() / 2];
         let supporters = votes.iter().filter(|vote| vote.abs_diff(median) <= TOLERANCE).count();
         let correction = if is_majority(supporters, votes.len()) { median } else { 0 };

@@ -1,6 +1,5 @@
 //! When entries are removed: below a new floor, after a move to another cluster, and after a collection.
 
-use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::mem;
@@ -19,6 +18,7 @@ use crate::serf::state::entry::Entry;
 use crate::serf::state::error::StateError;
 use crate::serf::state::{Decision, Obstacle};
 use crate::swim::{CommandId, Instant, LoggedName, Name, Severity};
+use crate::vec_map::VecSet;
 
 /// The pause between two looks for a round that is due.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ impl UpkeepTimers {
 /// The keys that this node has brought into its cluster, and when. An earlier floor says nothing about them.
 #[derive(Debug, Default)]
 pub(super) struct KeysBeforeJoin {
-    keys: BTreeSet<Name>,
+    keys: VecSet<Name>,
     at: Instant,
     date: u64,
 }
@@ -190,7 +190,7 @@ impl Values {
         cx: &mut Context,
         table: &Table,
         floor: u64,
-        mut unknown: BTreeSet<Name>,
+        mut unknown: VecSet<Name>,
     ) -> Removal {
         if self.reunion.outnumbers_returned(cx.now(), table, &self.kinship) {
             unknown
@@ -200,7 +200,7 @@ impl Values {
     }
 
     /// Raises the floor, and removes those of these keys that are below it.
-    fn take_floor(&mut self, cx: &mut Context, floor: u64, unknown: BTreeSet<Name>) -> Removal {
+    fn take_floor(&mut self, cx: &mut Context, floor: u64, unknown: VecSet<Name>) -> Removal {
         // The clock may have been wrong at that time, or may be now.
         let date = Instant::from_nanos(self.clocks.date(cx.now())) - cx.now().since(self.brought.at);
         if floor > date.as_nanos().min(self.brought.date) {

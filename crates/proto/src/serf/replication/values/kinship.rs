@@ -5,7 +5,6 @@
 //!
 //! A new node in a cluster with two IDs takes that of two thirds of the members, or else that of its seeds.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -17,7 +16,7 @@ use crate::serf::replication::store::Store;
 use crate::serf::roster::Roster;
 use crate::serf::state::Lineage;
 use crate::swim::{Address, LoggedName, Name, Severity, Topic};
-use crate::vec_map::VecMap;
+use crate::vec_map::{VecMap, VecSet};
 
 /// Most peers with this node's ID that are remembered. They are only counted against the foreign ones.
 const KIN_MAX: usize = 64;
@@ -31,13 +30,13 @@ pub(super) const DISCARDED: u64 = u64::MAX;
 pub(crate) struct Kinship {
     lineage: Lineage,
     /// The live peers with the ID of this node.
-    kin: BTreeSet<Name>,
+    kin: VecSet<Name>,
     /// The peers that have had no higher floor than this node, at some time since its start.
-    witnesses: BTreeSet<Name>,
+    witnesses: VecSet<Name>,
     /// The members that this node exchanges no values with, and their IDs.
     foreign: VecMap<Name, u64>,
     /// For a node that enforces roles: the members whose copies do not count.
-    unverified: BTreeSet<Name>,
+    unverified: VecSet<Name>,
     /// The members that this node has joined, before its ID was settled.
     seeds: Vec<Address>,
     /// The members of the roster that may have values of this cluster.
@@ -71,7 +70,7 @@ impl Kinship {
         self.witnesses.len()
     }
 
-    pub(crate) fn foreign(&self) -> impl ExactSizeIterator<Item = &Name> {
+    pub(crate) fn foreign(&self) -> impl Iterator<Item = &Name> {
         self.foreign.keys()
     }
 

@@ -1,18 +1,18 @@
 //! The values that this node has accepted, and that the records no longer allow.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::iter;
 use core::ops::Bound;
 
 use crate::serf::state::entry::Entry;
 use crate::swim::{Instant, Name, TimeMap};
+use crate::vec_map::VecMap;
 
 /// The keys of these values. They stay readable, but no peer receives them.
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
     /// These stay until an admin signs them, or a write replaces them.
-    retained: BTreeMap<Name, Retained>,
+    retained: VecMap<Name, Retained>,
     /// The sum of their hashes.
     digest: u64,
     /// The floor covers these, by the time of their removal.
@@ -47,7 +47,7 @@ impl Retention {
     }
 
     pub(super) fn keys_after(&self, key: &[u8]) -> impl Iterator<Item = &Name> + use<'_> {
-        self.retained.range::<[u8], _>((Bound::Excluded(key), Bound::Unbounded)).map(|(key, _)| key)
+        self.retained.iter_from(Bound::Excluded(key)).map(|(key, _)| key)
     }
 
     /// Whether an entry was written after its key had become retained.

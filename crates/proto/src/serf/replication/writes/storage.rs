@@ -1,6 +1,5 @@
 //! Which entries the driver's disk still lacks.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 use core::{iter, mem};
@@ -9,6 +8,7 @@ use crate::serf::replication::set::Set;
 use crate::serf::replication::sets::Sets;
 use crate::serf::state::{Entry, Lineage, Stored};
 use crate::swim::{Instant, Name};
+use crate::vec_map::VecSet;
 
 /// Most entries of peers in one write.
 const ENTRIES_PER_WRITE: usize = 4096;
@@ -33,7 +33,7 @@ pub(crate) struct Standing {
 #[derive(Debug, Default)]
 pub(crate) struct Storage {
     /// The keys whose entries of peers are not stored yet.
-    dirty: BTreeSet<Name>,
+    dirty: VecSet<Name>,
     /// The former entries of dirty keys, for the history.
     replaced: Vec<Entry>,
     replaced_bytes: usize,

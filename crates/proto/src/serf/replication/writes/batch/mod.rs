@@ -5,7 +5,6 @@
 
 mod records;
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -42,7 +41,7 @@ pub(crate) struct Stamping {
 pub(crate) struct Batch {
     pub(crate) writes: Vec<Accepted>,
     /// The new entries.
-    pub(crate) values: BTreeMap<Name, Entry>,
+    pub(crate) values: VecMap<Name, Entry>,
     /// The changed parts of the state of this node, by number.
     pub(crate) parts: VecMap<u8, MemberState>,
     pub(crate) records: Vec<Entry>,
@@ -56,7 +55,7 @@ impl Batch {
         let usage = sets.values.store().usage();
         Self {
             writes: Vec::new(),
-            values: BTreeMap::new(),
+            values: VecMap::new(),
             parts: VecMap::new(),
             records: Vec::new(),
             usage,

@@ -18,6 +18,7 @@ use crate::serf::state::write::Operation;
 use crate::serf::trust::record::Content;
 use crate::serf::trust::{Record, TrustError};
 use crate::serf::verifier::{Verifier, check_record};
+use crate::trees::sort_by;
 
 /// Most comparisons before a record. A member that keeps writing leaves something to sign after each.
 const COMPARISONS_MAX: u32 = 3;
@@ -57,7 +58,7 @@ impl Batch {
                 write.stage = RecordStage::Done;
             }
             RecordStage::Done => {
-                write.keys.sort_unstable();
+                sort_by(&mut write.keys, Ord::cmp);
                 write.keys.dedup();
                 return Ok(Sequel::Rewritten(write.keys));
             }
