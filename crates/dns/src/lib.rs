@@ -27,15 +27,16 @@ mod zone;
 
 use std::fmt::Display;
 use std::hash::{BuildHasher, RandomState};
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{io, mem};
 
 use domain::base::iana::Rcode;
 use domain::base::{Header, Name};
 use serfdom_agent_core::core::Core;
 use serfdom_discovery::catalog;
+use serfdom_proto::serf::Readiness;
 use serfdom_proto::swim::Rng;
 use serfdom_support::connection_limit::{Limits, Slot};
 use serfdom_support::kept_sockets;
@@ -53,7 +54,7 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
 
 use self::outside::{HostLookup, OutsideNames, wait_for};
-use self::response::{Transport, respond};
+use self::response::{Scratch, Transport, respond};
 use self::response_limit::ResponseLimit;
 use self::zone::Zone;
 
@@ -145,7 +146,7 @@ impl DnsServer {
             zone: Zone::new(sockets.apex, consul_datacenter.as_deref()),
             outside: OutsideNames::new(),
             by_distance: None,
-            rng: Rng::from_seed(std::array::from_fn(|n| random.hash_one(n) as u8)),
+            scratch: Scratch::new(Rng::from_seed(std::array::from_fn(|n| random.hash_one(n) as u8))),
         };
         let log = LogLimiter::new(Responder::LOG_TARGET, log::Level::Warn);
         let responder = Arc::new(Responder { core, log, state: Mutex::new(state) });
@@ -179,7 +180,7 @@ struct State {
     zone: Zone,
     outside: OutsideNames,
     by_distance: Option<DistanceOrder>,
-    rng: Rng,
+    scratch: Scratch,
 }
 
 /// A message of a client.
@@ -236,6 +237,7 @@ impl Responder {
     async fn serve_udp(self: Arc<Self>, socket: UdpSocket, bound: IpAddr, mut closed: oneshot::Receiver<()>) {
         let mut limit = ResponseLimit::new(Instant::now());
         let mut buffer = [0; QUERY_MAX];
+        let mut response = Vec::new();
         let mut sent = 0;
         let mut waiting = JoinSet::<(udp::Received, Vec<u8>)>::new();
 
@@ -264,6 +266,7 @@ impl Responder {
             let from = received.from;
 
             let mut state = self.current_state().await;
+            state.scratch.recycle(mem::take(&mut response));
             let allowed = limit.allowed(Instant::now(), from.ip(), |ip| state.zone.has_address(ip));
             if allowed == 0 {
                 self.core.telemetry().count(|agent| agent.limited_dns_responses += 1);
@@ -274,7 +277,7 @@ impl Responder {
             let outcome = self.answer(&mut state, &Query { bytes: query, transport, from, to, may_wait });
             drop(state);
 
-            let response = match outcome {
+            response = match outcome {
                 Outcome::Response(response) => response,
                 Outcome::Waits(lookups) => {
                     let query = query.to_vec();
@@ -328,7 +331,7 @@ impl Responder {
 
     /// Brings the zone up to date, and locks it. The node runs between the steps of a large change.
     async fn current_state(&self) -> MutexGuard<'_, State> {
-        self.core.catalog().settled().await;
+        self.core.catalog().wait_for(Readiness::HasMemberStates).await;
 
         let mut state = self.state.lock().await;
         let catalog = self.core.catalog().current().await;
@@ -341,7 +344,7 @@ impl Responder {
     /// Returns the response to a message, and counts it.
     fn answer(&self, state: &mut State, query: &Query<'_>) -> Outcome {
         let Query { bytes, transport, from, to, may_wait } = *query;
-        let State { zone, outside, by_distance, rng } = state;
+        let State { zone, outside, by_distance, scratch } = state;
         let mut server = to.to_canonical();
         // Not all systems report the address that a datagram was sent to.
         if server.is_unspecified()
@@ -362,7 +365,7 @@ impl Responder {
             bytes,
             transport,
             server,
-            rng,
+            scratch,
             || &by_distance.get_or_insert_with(sort).slots,
             &mut addresses_of,
         );

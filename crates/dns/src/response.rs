@@ -1,6 +1,7 @@
 //! Computes the response to a DNS query. This module has no I/O.
 
 use std::collections::HashSet;
+use std::mem;
 use std::net::IpAddr;
 
 use domain::base::iana::{Class, Opcode, OptRcode};
@@ -20,8 +21,7 @@ use crate::index::HostId;
 use crate::lookup::{Lookup, Order};
 use crate::targets::{Selection, Target};
 use crate::wire::{
-    FIELDS_SIZE, HEADER_SIZE, POINTER_MARK, POINTER_SIZE, Pushed, QUESTION, Record, TTL, push_address,
-    text_labels,
+    FIELDS_SIZE, HEADER_SIZE, POINTER_MARK, Pushed, QUESTION, Record, TTL, push_address, text_labels,
 };
 use crate::zone::{Domain, Family, Zone};
 
@@ -31,8 +31,6 @@ const UDP_MIN: usize = 512;
 const ANNOUNCED_SIZE: u16 = 1232;
 /// Size of an OPT record without options, in bytes. It has the fields, and the root as its name.
 const OPT_SIZE: usize = 1 + FIELDS_SIZE;
-/// Size of an A record in bytes.
-const ADDRESS_SIZE: usize = POINTER_SIZE + FIELDS_SIZE + 4;
 
 /// Hosts of the zone, in the order of the answer.
 type Hosts<'a> = &'a mut dyn Iterator<Item = HostId>;
@@ -45,6 +43,25 @@ pub(crate) enum Transport {
     Tcp,
 }
 
+/// What one response leaves for the next. musl's allocator would map and unmap a few kilobytes for each.
+pub(crate) struct Scratch {
+    rng: Rng,
+    message: Vec<u8>,
+    /// The addresses in the answer.
+    addresses: HashSet<IpAddr, RandomState>,
+}
+
+impl Scratch {
+    pub(crate) fn new(rng: Rng) -> Self {
+        Self { rng, message: Vec::new(), addresses: HashSet::default() }
+    }
+
+    /// Takes back the buffer of a response that has been sent.
+    pub(crate) fn recycle(&mut self, response: Vec<u8>) {
+        self.message = response;
+    }
+}
+
 /// Answers a query, or returns why it gets no response. `server` is the address that the query was sent to.
 /// `by_distance` returns all members, the nearest first.
 pub(crate) fn respond<'a>(
@@ -52,7 +69,7 @@ pub(crate) fn respond<'a>(
     query: &[u8],
     transport: Transport,
     server: IpAddr,
-    rng: &mut Rng,
+    scratch: &mut Scratch,
     by_distance: impl FnOnce() -> &'a [Slot],
     outside: Outside<'_>,
 ) -> Result<Vec<u8>, &'static str> {
@@ -62,7 +79,10 @@ pub(crate) fn respond<'a>(
         return Err("it is a response");
     }
 
-    let Ok(message) = MessageBuilder::from_target(Vec::with_capacity(2 * UDP_MIN));
+    let mut buffer = mem::take(&mut scratch.message);
+    buffer.clear();
+    buffer.reserve(2 * UDP_MIN);
+    let Ok(message) = MessageBuilder::from_target(buffer);
     let mut message = message.question();
     let mut question = uncompressed_question(&query);
     if let Some(valid) = &question
@@ -95,7 +115,7 @@ pub(crate) fn respond<'a>(
     } else if edns.is_some_and(|edns| edns.version > 0) {
         OptRcode::BADVERS
     } else if let Some(question) = &question {
-        response.answer_question(question, rng, by_distance)
+        response.answer_question(question, scratch, by_distance)
     } else {
         OptRcode::FORMERR
     };
@@ -161,7 +181,7 @@ impl Response<'_> {
     fn answer_question<'a>(
         &mut self,
         question: &Question<ParsedName<&[u8]>>,
-        rng: &mut Rng,
+        scratch: &mut Scratch,
         by_distance: impl FnOnce() -> &'a [Slot],
     ) -> OptRcode {
         let rtype = question.qtype();
@@ -204,12 +224,14 @@ impl Response<'_> {
 
                 let ordered: Hosts<'_> = match order {
                     Order::NearestFirst => &mut self.zone.in_order(&hosts, by_distance()),
-                    Order::Random => &mut shuffled(hosts, rng),
+                    Order::Random => &mut shuffled(hosts, &mut scratch.rng),
                 };
                 match rtype {
                     _ if is_alias => self.push_alias(ordered, rtype),
                     Rtype::SRV => self.push_services(ordered, port_name, order, naming),
-                    Rtype::A | Rtype::AAAA | Rtype::ANY => self.push_addresses(ordered, family),
+                    Rtype::A | Rtype::AAAA | Rtype::ANY => {
+                        self.push_addresses(ordered, family, &mut scratch.addresses)
+                    }
                     Rtype::TXT if naming == Naming::Consul => self.push_node_metadata(ordered),
                     Rtype::TXT => self.push_tags(ordered),
                     _ => Ok(()),
@@ -262,10 +284,13 @@ impl Response<'_> {
     }
 
     /// Adds the addresses of each host, also those behind a host name. An address that hosts share appears once.
-    fn push_addresses(&mut self, hosts: Hosts<'_>, family: Family) -> Pushed {
-        let room = self.answer.push_limit().unwrap_or_default() / ADDRESS_SIZE;
-        let mut added =
-            HashSet::with_capacity_and_hasher(hosts.size_hint().0.min(room), RandomState::default());
+    fn push_addresses(
+        &mut self,
+        hosts: Hosts<'_>,
+        family: Family,
+        added: &mut HashSet<IpAddr, RandomState>,
+    ) -> Pushed {
+        added.clear();
         let mut push = |ip: IpAddr| {
             if family.has(ip) && added.insert(ip) {
                 push_address(&mut self.answer, QUESTION, ip)

@@ -76,8 +76,7 @@ fn ask(zone: &Zone, query: &[u8], transport: Transport) -> Message<Vec<u8>> {
     let round_trips =
         [("g".to_owned(), Duration::from_millis(9)), ("c".to_owned(), Duration::from_millis(1))];
     let order = zone.by_distance(&round_trips.into());
-    let response =
-        respond(zone, query, transport, SERVER, &mut Rng::from_seed([1; 32]), || &order, &mut outside);
+    let response = respond(zone, query, transport, SERVER, &mut scratch(), || &order, &mut outside);
     Message::from_octets(response.expect("a response")).expect("a header")
 }
 
@@ -205,11 +204,16 @@ fn nearest_members_come_first() {
     assert_eq!(records(response.answer().expect("a section")), ["10.0.0.1", "fd00::3", "10.0.0.2"]);
 }
 
+fn scratch() -> Scratch {
+    Scratch::new(Rng::from_seed([1; 32]))
+}
+
 #[test]
 fn members_come_in_every_order() {
-    let (zone, query, mut rng) = (large(3), query("web.role.serf A", None), Rng::from_seed([1; 32]));
-    let responses: BTreeSet<_> =
-        (0..100).map(|_| respond(&zone, &query, UDP, SERVER, &mut rng, || &[], &mut outside).ok()).collect();
+    let (zone, query, mut scratch) = (large(3), query("web.role.serf A", None), scratch());
+    let responses: BTreeSet<_> = (0..100)
+        .map(|_| respond(&zone, &query, UDP, SERVER, &mut scratch, || &[], &mut outside).ok())
+        .collect();
     assert_eq!(responses.len(), 6);
 }
 
@@ -253,8 +257,7 @@ fn unsupported_messages_get_their_error_code() {
     for (at, byte, code) in cases {
         assert_eq!(ask(&small(), &changed(at, byte), UDP).opt_rcode(), code);
     }
-    let response =
-        respond(&small(), &changed(2, 0x80), UDP, SERVER, &mut Rng::from_seed([1; 32]), || &[], &mut outside);
+    let response = respond(&small(), &changed(2, 0x80), UDP, SERVER, &mut scratch(), || &[], &mut outside);
     assert_eq!(response, Err("it is a response"));
 }
 
@@ -270,8 +273,9 @@ fn damaged_queries_cause_no_panic_and_no_amplification() {
             query[at] = [0, 0xc0, rng.next_u32() as u8][rng.below(3)];
         }
         query.truncate(rng.below(400));
-        let _ = respond(&zone, &query, Transport::Tcp, SERVER, &mut rng, || &[], &mut outside);
-        let response = respond(&zone, &query, Transport::Udp(0), SERVER, &mut rng, || &[], &mut outside);
+        let _ = respond(&zone, &query, Transport::Tcp, SERVER, &mut scratch(), || &[], &mut outside);
+        let response =
+            respond(&zone, &query, Transport::Udp(0), SERVER, &mut scratch(), || &[], &mut outside);
         assert!(response.unwrap_or_default().len() <= query.len(), "{query:?}");
     }
 }
