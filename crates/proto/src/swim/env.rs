@@ -83,8 +83,8 @@ impl Env {
         }
     }
 
-    pub(crate) fn review_load(&mut self, is_surge: bool) {
-        self.load.review(&self.config, self.now, is_surge);
+    pub(crate) fn review_load(&mut self, has_many_joins: bool) {
+        self.load.review(&self.config, self.now, has_many_joins);
     }
 
     /// The time that selects the target of a probe. It follows the clock of the cluster that is furthest ahead. Each

@@ -63,12 +63,12 @@ impl Load {
     }
 
     /// Decides whether peers are probably busy.
-    pub(crate) fn review(&mut self, config: &Config, now: Instant, is_surge: bool) {
+    pub(crate) fn review(&mut self, config: &Config, now: Instant, has_many_joins: bool) {
         if self.is_overloaded() {
             self.recovered_at = now + config.probe_interval.saturating_mul(RECOVERY_INTERVALS);
         }
 
-        if is_surge || now < self.recovered_at {
+        if has_many_joins || now < self.recovered_at {
             self.strained_since.get_or_insert(now);
         } else {
             self.strained_since = None;

@@ -96,6 +96,22 @@ fn slow_member_is_not_suspected_in_a_surge_but_dead_ones_fail() {
 }
 
 #[test]
+fn slow_seed_is_not_suspected_while_too_few_nodes_for_a_surge_join() {
+    let mut sim = Sim::converged(7, 40, &Sim::lan(0), Link::lan()).unwrap();
+    for at in 40..70 {
+        sim.add(Sim::lan(at)).unwrap();
+        sim.join(at, 0);
+        sim.run(30 * MS);
+    }
+    assert!(sim.until(30 * MS, 10 * MS, lists_all));
+
+    sim.stall_for(0, Stall::Frozen, 4 * SECOND);
+    sim.run(4 * SECOND);
+
+    assert!(sim.nodes().all(|node| node.gossip().stats().suspect == 0));
+}
+
+#[test]
 fn node_that_misses_a_refutation_does_not_list_the_member_as_failed() {
     let mut config = Sim::lan(0);
     config.gossip.push_pull_interval = Duration::ZERO;

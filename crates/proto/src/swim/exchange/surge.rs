@@ -35,6 +35,8 @@ use crate::wire::value::messages;
 const JOINS_MIN: usize = 64;
 const MEMBERS_PER_JOIN: usize = 64;
 const OVERLOADED_JOINS_MIN: usize = 2;
+/// Gossip copes with this many joins, but their seeds are busy with full states, and may answer probes late.
+const BUSY_JOINS_MIN: usize = 16;
 /// In this many probe intervals, the joins that begin a surge are forgotten.
 const WINDOW_INTERVALS: u32 = 5;
 /// The recipients of the digests after a withheld join. Random ones alone miss a few members.
@@ -97,13 +99,36 @@ impl<'a> ListDigest<'a> {
     }
 }
 
-/// Notices a surge, and plans the digests and push/pulls that replace its gossip.
+/// Notices that more than a number of members have joined within the window.
 #[derive(Debug, Default)]
-pub(crate) struct Surge {
+struct JoinRate {
     /// When the recent joins are forgotten. Each join adds its share of the window.
     calm_at: Instant,
     /// Whether the joins have filled the window since the last calm.
     has_begun: bool,
+}
+
+impl JoinRate {
+    fn is_high(&self, now: Instant) -> bool {
+        self.has_begun && now < self.calm_at
+    }
+
+    /// Counts joins, of which `joins_min` fill the window. Returns whether it is full.
+    fn add(&mut self, env: &Env, joins: usize, joins_min: usize) -> bool {
+        let full = env.now() + window(env);
+        let share = (window(env) / joins_min as u32).saturating_mul(joins as u32);
+        self.calm_at = full.min(self.calm_at.max(env.now()) + share).max(self.calm_at);
+        self.calm_at >= full
+    }
+}
+
+/// Notices a surge, and plans the digests and push/pulls that replace its gossip.
+#[derive(Debug, Default)]
+pub(crate) struct Surge {
+    /// The joins that begin a surge.
+    joins: JoinRate,
+    /// The joins that keep seeds busy.
+    busy: JoinRate,
     /// The number of digests since the last withheld join.
     round: usize,
     /// The peer with the longest list since the last push/pull.
@@ -143,7 +168,12 @@ impl Source {
 
 impl Surge {
     pub(crate) fn is_running(&self, now: Instant) -> bool {
-        self.has_begun && (now < self.calm_at || self.source.is_some())
+        self.joins.has_begun && (now < self.joins.calm_at || self.source.is_some())
+    }
+
+    /// Whether so many members join that some peers are probably short of processor time.
+    pub(crate) fn keeps_peers_busy(&self, now: Instant) -> bool {
+        self.is_running(now) || self.busy.is_high(now)
     }
 
     /// Whether further members are expected: no peers have confirmed the list since the last withheld join.
@@ -153,13 +183,14 @@ impl Surge {
 
     /// Counts joins, after which the cluster has this many members.
     pub(crate) fn record_joins(&mut self, env: &Env, joins: usize, members: usize) {
-        let full = env.now() + window(env);
         let joins_min = if env.load.is_overloaded() { OVERLOADED_JOINS_MIN } else { joins_min(members) };
-        let share = (window(env) / joins_min as u32).saturating_mul(joins as u32);
 
-        let was_running = self.is_running(env.now());
-        self.calm_at = full.min(self.calm_at.max(env.now()) + share).max(self.calm_at);
-        self.has_begun = was_running || (self.calm_at >= full && members > SMALL_CLUSTER);
+        let (was_running, was_busy) = (self.is_running(env.now()), self.busy.is_high(env.now()));
+
+        let is_surge = self.joins.add(env, joins, joins_min);
+        let is_busy = self.busy.add(env, joins, BUSY_JOINS_MIN + members / MEMBERS_PER_JOIN);
+        self.joins.has_begun = was_running || (is_surge && members > SMALL_CLUSTER);
+        self.busy.has_begun = was_busy || (is_busy && members > SMALL_CLUSTER);
     }
 
     /// Begins a surge at once if the state of a peer has enough further members.
@@ -214,7 +245,7 @@ impl Surge {
         peer: Option<Peer>,
         list: ListDigest<'_>,
     ) {
-        self.has_begun = self.is_running(env.now());
+        self.joins.has_begun = self.is_running(env.now());
 
         let source = Source { peer, members: list.members, digest: list.digest, attempts: 0 };
         let rank = |source: &Source| (source.has_more(members), source.peer.is_some(), source.members);
@@ -270,8 +301,8 @@ impl Surge {
         self.next_pull = now + pause;
 
         // This node learns of few joins during the pause. That is no calm, if it has just learned of many, or its peer is slow.
-        if was_running && (now + window(env) / 2 < self.calm_at || pause > window(env)) {
-            self.calm_at = self.calm_at.max(self.next_pull + pause.max(window(env) / 2));
+        if was_running && (now + window(env) / 2 < self.joins.calm_at || pause > window(env)) {
+            self.joins.calm_at = self.joins.calm_at.max(self.next_pull + pause.max(window(env) / 2));
         }
         if env.timers.get(&Timer::SurgeDigest).is_some() {
             self.schedule_round(env);

@@ -310,9 +310,10 @@ impl Gossip {
         }
 
         let members = self.view.members();
-        self.env.review_load(self.surge.is_running(self.env.now()));
+        let has_many_joins = self.surge.keeps_peers_busy(self.env.now());
+        self.env.review_load(has_many_joins);
         // Between sites, bytes are scarcer than processor time.
-        let is_busy = self.env.load.is_overloaded() || self.surge.is_running(self.env.now());
+        let is_busy = self.env.load.is_overloaded() || has_many_joins;
         self.link.suspend_compression(is_busy && !members.has_remote_sites());
 
         self.prober.schedule(&mut self.env, members);
