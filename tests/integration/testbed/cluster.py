@@ -84,6 +84,7 @@ class Cluster:
         self.network.set_power(hosts(machines), is_on=True)
         for machine in machines:
             machine.settings |= {"encrypt_key": self.key, "retry_join": self.join_lists.get(machine, seeds)}
+            machine.has_left = False
             machine.launch()
         for machine in machines:
             until(f"the start of {machine}", machine.has_started)
@@ -92,6 +93,7 @@ class Cluster:
         """Stops the agents at the same time. Only SIGINT makes them leave."""
         for machine in machines:
             machine.assert_no_exit()
+            machine.has_left |= how == signal.SIGINT and machine.process is not None
             machine.send(how)
         for machine in machines:
             if machine.process:

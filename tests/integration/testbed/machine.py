@@ -50,6 +50,7 @@ class Machine(Agent):
         self.has_job = False
         self.has_full_disk = False
         self.was_wiped = False
+        self.has_left = False
 
         write(f"{name}/out.j2", TEMPLATE)
         self.move_to(host)

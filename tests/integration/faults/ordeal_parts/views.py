@@ -50,7 +50,10 @@ def compare_status(cluster: Cluster, machine: Machine) -> list[str]:
     report = json.loads(result.stdout)
 
     # A machine that vanished before any survivor stored its name is missed by nobody.
-    lost = gone & (set(report["members"]["down"]) | set(machine.statuses()))
+    statuses = machine.statuses()
+    # One that left before it vanished is not down, unless this agent has missed its leave.
+    retired = [it for it in cluster.gone if it.has_left and statuses.get(it.name) == "left"]
+    lost = (gone - {it.name for it in retired}) & (set(report["members"]["down"]) | set(statuses))
     true = {("member-down", name) for name in lost} | {("service-failing", it.name) for it in machines if not it.is_healthy}
     if not any(it.is_healthy for it in available):
         true.add(("service-unavailable", "web"))
@@ -61,10 +64,11 @@ def compare_status(cluster: Cluster, machine: Machine) -> list[str]:
     # An agent remembers the instances of a lost machine only until its own restart.
     if lost and not jobs:
         seen.discard(("service-unavailable", "job"))
-    # A wipe can take the last job. Only the agents that knew of that job miss it.
+    # A wipe or a leave can take the last job. Only the agents that knew of that job miss it.
     if not jobs:
         gone_jobs = {it["node"] for it in report["problem_list"] if it["code"] == "service-gone" and it["service"] == "job"}
         true |= {("service-gone", it.name) for it in machines if it.was_wiped and it.name in gone_jobs}
+        true |= {("service-gone", it.name) for it in retired if it.has_job and it.name in gone_jobs}
     # If lost machines were half of the cluster at a power failure, the others rightly say that their values may be stale.
     for problem in report["problem_list"]:
         if problem["code"] == "values-unconfirmed" and any(name in problem["problem"] for name in lost):
