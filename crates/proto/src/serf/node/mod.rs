@@ -470,6 +470,10 @@ impl Node {
                 self.cx_mut().complete(id, Outcome::Ok);
             }
             Command::ChangeKeys { id, change } => {
+                // The new key may be that of the other side of a partition, which must not run the key queries of this side.
+                if matches!(change, swim::KeyChange::Use(_)) {
+                    self.cx_mut().queues.end_query_repeats();
+                }
                 let result = self.gossip.change_keyring(change);
                 self.report_result(id, result.map_err(|error| Failure::Gossip(error.into())));
             }

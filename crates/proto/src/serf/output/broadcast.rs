@@ -103,6 +103,16 @@ impl Queues {
         self.queues[queue as usize].prune(max)
     }
 
+    /// Drops the queries that have been passed on, and only wait to be repeated.
+    pub(crate) fn end_query_repeats(&mut self) {
+        for kind in [QueueKind::OwnQuery, QueueKind::Query] {
+            let queue = &mut self.queues[kind as usize];
+            while queue.backlog(0).bytes > queue.backlog(0).urgent {
+                queue.prune(queue.len() - 1);
+            }
+        }
+    }
+
     /// Fills a datagram for `to`. This node's own intents go first. The other queues share the remaining
     /// space. Each message uses its length and `overhead` bytes of `limit`. It is sent at most
     /// `transmissions` times.
