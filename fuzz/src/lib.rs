@@ -21,6 +21,7 @@ mod trust;
 /// What the included files of the command line import from the agent.
 mod command_line {
     pub(crate) use serfdom_proto::trees::CollectTree;
+    pub(crate) use serfdom_proto::vec_map::VecMap;
 }
 
 #[path = "../../crates/proto/tests/proto/serf/any_file.rs"]
