@@ -148,6 +148,10 @@ impl Contacts {
                 if event == SeedEvent::GaveUp {
                     self.forget_list(list);
                 }
+                // A seed may have started since the driver has tried it.
+                if self.is_pinging(cx.now, list) {
+                    self.next_round = Some(cx.now);
+                }
                 self.steps.push_back(Step::Report(list, event));
             }
             SeedCommand::Forget => self.forget_list(list),
@@ -276,12 +280,23 @@ impl Contacts {
         {
             self.next_round = Some(now + ROUND);
             self.has_reconnected_in_round = false;
-            self.steps.extend(callees.into_iter().map(Step::Ping));
+            for callee in callees {
+                if !self.is_pointless(&callee) {
+                    self.steps.push_back(Step::Ping(callee));
+                }
+            }
         }
 
         for list in self.schedules.keys().copied().collect::<Vec<_>>() {
             self.advance_list(cx, list);
         }
+    }
+
+    /// Whether a ping would only keep a busy seed busy. Acks are ignored during a join, and a ping without a name tells
+    /// the seed nothing.
+    fn is_pointless(&self, callee: &Callee) -> bool {
+        let schedule = callee.list.and_then(|list| self.schedules.get(&list));
+        callee.peer.name.is_none() && schedule.is_some_and(JoinSchedule::is_joining)
     }
 
     pub(crate) fn take_step(&mut self) -> Option<Step> {

@@ -255,11 +255,15 @@ impl JoinSchedule {
         if is_last && !has_peers { SeedEvent::GaveUp } else { SeedEvent::Retry(interval) }
     }
 
+    /// Whether a join of this list is running, so that a further push/pull would have to wait.
+    pub(super) fn is_joining(&self) -> bool {
+        // Only a slow source lets an attempt outlast its join.
+        self.is_calling() || (self.job == Some(Job::Attempt) && !self.settings.has_sources)
+    }
+
     /// Handles the ack of a seed.
     pub(super) fn record_ack(&mut self, now: Instant) -> AfterAck {
-        // A push/pull would wait for the running join. Only a slow source lets an attempt outlast its join.
-        let is_joining = self.job == Some(Job::Attempt) && !self.settings.has_sources;
-        if is_joining || self.is_calling() {
+        if self.is_joining() {
             return AfterAck::Nothing;
         }
 

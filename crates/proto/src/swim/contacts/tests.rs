@@ -321,3 +321,16 @@ fn forgotten_list_is_not_called() {
     assert_eq!(node.calls(10 * INTERVAL), (0, 0));
     assert_eq!(node.contacts.next_deadline(), None);
 }
+
+#[test]
+fn seed_gets_no_pings_while_a_join_waits_for_it() {
+    let mut node = Node::among(1);
+    node.command(SeedCommand::Follow(SeedSettings::new(SeedPurpose::Join, INTERVAL)));
+    assert_eq!(node.run(Duration::ZERO), [Step::Report(1, SeedEvent::Attempt { is_first: true })]);
+    node.find(SeedOrigin::Names, 9, SeedState::Untried);
+    assert_eq!(node.calls(10 * ROUND).0, 0);
+
+    node.command(SeedCommand::Attempted { has_answer: false });
+
+    assert_eq!(node.calls(Duration::ZERO).0, 1);
+}

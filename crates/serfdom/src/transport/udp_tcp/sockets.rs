@@ -10,8 +10,9 @@ use crate::transport::BindError;
 /// Requested size of the UDP receive buffer in bytes, so that bursts are not lost. Halved until the kernel accepts it.
 pub(super) const RECEIVE_BUFFER: usize = 2 << 20;
 
-/// Connections that the kernel queues until they are accepted. Its own limit is usually lower.
-const BACKLOG: i32 = 1024;
+/// Connections that the kernel queues until they are accepted: as many as it allows. It ignores further ones, so peers
+/// would take a busy seed for a host without power.
+const BACKLOG: i32 = i32::MAX;
 
 /// Binds a UDP socket with a large receive buffer.
 pub(in crate::transport) fn bind_udp(addr: SocketAddr) -> Result<UdpSocket, BindError> {
