@@ -20,6 +20,9 @@ const REST_BYTES: usize = 256;
 const CODE_BYTES_MAX: usize = 32;
 /// A state that every start passes through is announced only after this time, or a large cluster would be flooded.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// Most members that announce the same one of those states. Each announcement goes to all members, so those of a whole
+/// fleet would keep a busy cluster from ever catching up.
+const ANNOUNCERS_MAX: usize = 32;
 /// Limits the gossip about a fault that comes and goes.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -34,7 +37,8 @@ impl Core {
 
                 // While all is well, one look in each `PATIENCE` is enough. A fault counts from its second sighting.
                 if last_look.elapsed() >= PATIENCE {
-                    let found = known::unseen_by_peers(&self.serf, &self.catalog.locality());
+                    let mut found = known::unseen_by_peers(&self.serf, &self.catalog.locality());
+                    found.retain(|fault| self.may_announce(fault));
                     let was_found = std::mem::replace(&mut is_found, !found.is_empty());
                     if was_found && is_found {
                         faults.extend(found);
@@ -51,6 +55,15 @@ impl Core {
             () = announce => {}
             () = self.serf.closed() => {}
         }
+    }
+
+    fn may_announce(&self, fault: &Fault) -> bool {
+        let (states, code) = (self.serf.member_states(), fault.problem(b"", "").code);
+        further_record(&states.local(), PROBLEMS_KEY).is_some_and(|own| has_code(own, &code))
+            || is_rare(
+                states.received_so_far().iter().filter_map(|it| further_record(it, PROBLEMS_KEY)),
+                &code,
+            )
     }
 
     /// The next review repeats a write that fails.
@@ -75,6 +88,14 @@ pub(super) fn read(serf: &Serf, member: &Member) -> Vec<Problem> {
         problem.service = None;
     }
     problems
+}
+
+fn has_code(record: &[u8], code: &str) -> bool {
+    decode(record).iter().any(|problem| problem.code == code)
+}
+
+fn is_rare<'a>(records: impl Iterator<Item = &'a [u8]>, code: &str) -> bool {
+    records.filter(|record| has_code(record, code)).nth(ANNOUNCERS_MAX - 1).is_none()
 }
 
 fn encode(faults: Vec<Fault>) -> Option<Vec<u8>> {
@@ -131,6 +152,17 @@ mod tests {
         assert!(first.code == "reload-rejected" && !first.problem.contains("hunter2"));
         assert!(last.problem.contains(&(102 - problems.len()).to_string()) && !last.is_error());
         assert_eq!(encode(Vec::new()), None);
+    }
+
+    #[test]
+    fn only_records_with_the_same_code_count_towards_the_limit_of_announcers() {
+        let [stuck, slow] =
+            [Fault::ValuesStuck, Fault::HandlerSlow].map(|it| encode(vec![it]).expect("a record"));
+        let code = Fault::ValuesStuck.problem(b"", "").code;
+        let records = |count| [vec![&slow[..]; 100], vec![&stuck[..]; count]].concat().into_iter();
+
+        assert!(is_rare(records(ANNOUNCERS_MAX - 1), &code));
+        assert!(!is_rare(records(ANNOUNCERS_MAX), &code));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
 use serfdom_proto::serf::state::{MemberState, StateError, Write};
-use serfdom_proto::serf::{Command, Member, Node};
+use serfdom_proto::serf::{Command, Member, Node, Status};
 use serfdom_proto::swim::{Address, Name};
 
 use crate::driver::Driver;
@@ -145,6 +145,15 @@ impl<'a, I: Identity, A: NodeAddress> MemberStates<'a, I, A> {
     pub fn list(self) -> Result<Vec<WithState<I, A>>, StateError> {
         let states = self.driver.read(Node::member_states)?;
         Ok(states.into_iter().filter_map(|(member, state)| Some((convert_member(&member)?, state))).collect())
+    }
+
+    /// The states that this node has of the live members, even if it has not caught up.
+    #[doc(hidden)]
+    pub fn received_so_far(self) -> Vec<MemberState> {
+        self.driver.read(|node| {
+            let live = node.members().into_iter().filter(|member| member.status == Status::Alive);
+            live.map(|member| node.last_member_state(member.name.as_bytes())).collect()
+        })
     }
 
     /// Waits until this node has the states of its cluster. Unlike [`Serf::caught_up`](crate::Serf::caught_up), it does not
