@@ -40,6 +40,8 @@ pub(crate) struct Load {
 pub(crate) struct Strain {
     /// See [`Load::margin`].
     pub(crate) margin: Duration,
+    /// Whether this node or many of its peers are probably short of processor time.
+    pub(crate) is_busy: bool,
     /// Whether so many members join that this node does not gossip about them.
     pub(crate) is_surge: bool,
     /// Whether the surge is expected to bring further members.
@@ -64,7 +66,9 @@ impl Load {
 
     /// Decides whether peers are probably busy.
     pub(crate) fn review(&mut self, config: &Config, now: Instant, has_many_joins: bool) {
-        if self.is_overloaded() {
+        // If a host suddenly has too much work, its nodes must not accuse each other before they have measured that.
+        let has_stalled = self.last_delay > config.probe_timeout;
+        if self.is_overloaded() || has_stalled {
             self.recovered_at = now + config.probe_interval.saturating_mul(RECOVERY_INTERVALS);
         }
 
@@ -94,7 +98,7 @@ impl Load {
     /// How often a message about a member is sent, in place of the `usual` number.
     pub(crate) fn transmissions(&self, config: &Config, usual: u32) -> u32 {
         let two_rounds = u32::try_from(config.gossip_nodes.max(1).saturating_mul(2)).unwrap_or(u32::MAX);
-        if self.is_overloaded() { usual.min(two_rounds.max(usual / 2)) } else { usual }
+        if self.is_overloaded() { usual.min(two_rounds) } else { usual }
     }
 
     /// The time by which the load may delay an exchange with a peer. Zero unless this node is overloaded.
@@ -104,6 +108,11 @@ impl Load {
 
     pub(crate) fn is_overloaded(&self) -> bool {
         self.mean_delay > USUAL_DELAY
+    }
+
+    /// The time between two probes. They are all that an idle node does, so only fewer of them relieve its host.
+    pub(crate) fn probe_interval(&self, config: &Config) -> Duration {
+        if self.is_overloaded() { config.probe_interval.saturating_mul(2) } else { config.probe_interval }
     }
 
     /// The pause between two rounds of gossip, in place of the `usual` one.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serfdom_proto::serf::{Config, Event, Status};
 use serfdom_proto::swim::Rng;
-use serfdom_sim::{NodeIndex, Sim, Stall};
+use serfdom_sim::{Link, NodeIndex, Sim, Stall};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TICK_MS: usize = 5;
@@ -148,4 +148,34 @@ fn dead_site_and_dead_neighbours_leave_under_a_quota() {
 
         Cluster::with_sites(seed, 40, QUARTER, site).lose(0..dead, 15 * SECOND);
     }
+}
+
+#[test]
+fn nodes_that_stall_together_do_not_suspect_each_other() {
+    for seed in 0..5 {
+        let mut sim = Sim::converged(seed, 40, &Sim::lan(0), Link::lan()).unwrap();
+        sim.run(5 * SECOND);
+
+        // They get the processor back one after the other.
+        for at in 0..40 {
+            sim.stall_for(at, Stall::Frozen, 2 * SECOND + at as u32 * SECOND / 10);
+        }
+        sim.run(10 * SECOND);
+
+        assert!(sim.nodes().all(|node| node.gossip().stats().suspect == 0), "seed {seed}");
+    }
+}
+
+#[test]
+fn overloaded_nodes_send_fewer_datagrams_than_idle_ones_although_some_never_answer() {
+    let mut cluster = Cluster::new(0, 40, Quota { is_shared: false, ..QUARTER });
+    cluster.phases.truncate(30);
+    (30..40).for_each(|at| cluster.sim.stall(at, Stall::Frozen));
+
+    let before = cluster.sim.traffic.datagrams;
+    cluster.run(20 * SECOND);
+
+    // An idle node sends a ping and an ack in each second.
+    let sent = cluster.sim.traffic.datagrams - before;
+    assert!(sent < 30 * 2 * 20, "{sent} datagrams");
 }

@@ -49,6 +49,21 @@ fn nodes_agree_with_one_seed_and_with_many() {
 }
 
 #[test]
+fn seed_sends_few_full_states_beyond_those_of_the_joins() {
+    let mut sim = Sim::new(10);
+    for at in 0..2 * NODES {
+        sim.add(Sim::lan(at)).unwrap();
+        sim.join(at, 0);
+        sim.run(5 * MS);
+    }
+
+    assert!(sim.until(9 * SECOND, 500 * MS, lists_all));
+
+    let further = sim.node(0).unwrap().gossip().stats().states_sent - sim.node_count() as u64;
+    assert!(further < 40, "{further} further states");
+}
+
+#[test]
 fn nodes_agree_before_a_periodic_push_pull_although_packets_are_lost() {
     let mut sim = Sim::new(2);
     sim.network.link = Link::lossy(0.05);
@@ -79,6 +94,20 @@ fn only_probes_remain_after_a_surge_and_the_next_join_is_gossiped() {
     let late = sim.add(Sim::lan(NODES)).unwrap();
     sim.join(late, 0);
     assert!(sim.until(30 * MS, 10 * MS, lists_all));
+}
+
+#[test]
+fn trickle_of_joins_does_not_prolong_a_surge() {
+    let mut sim = surge(Sim::new(11), |_| 0, |_, _| {});
+    for at in NODES..NODES + 40 {
+        sim.run(SECOND);
+        sim.add(Sim::lan(at)).unwrap();
+        sim.join(at, 0);
+    }
+
+    sim.run(30 * MS);
+
+    assert!((0..NODES).all(|at| sim.status(at, NODES + 39) == Status::Alive));
 }
 
 #[test]

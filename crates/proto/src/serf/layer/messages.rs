@@ -5,6 +5,7 @@ use crate::serf::delivery::duplicates::Delivery;
 use crate::serf::events::{self, check_length};
 use crate::serf::extension::{self, Header};
 use crate::serf::keys::operation::KeyOperation;
+use crate::serf::member::Status;
 use crate::serf::members::intents::IntentSource;
 use crate::serf::members::joins_in_surge;
 use crate::serf::members::name_conflict;
@@ -60,7 +61,10 @@ impl Layer {
             }
             MessageKind::Join => {
                 let join = Join::read(reader)?;
-                let is_withheld = joins_in_surge(&self.cx, self.members.table(), join.node);
+                // Each repeated join has an intent, which changes nothing about a member that is alive.
+                let table = self.members.table();
+                let is_dispensable = self.cx.strain.is_busy && table.status(join.node) == Status::Alive;
+                let is_withheld = is_dispensable || joins_in_surge(&self.cx, table, join.node);
                 let is_new = self.members.apply_join(&mut self.cx, &join, IntentSource::Message);
                 (QueueKind::Intent, is_new && !is_withheld)
             }

@@ -16,6 +16,7 @@ mod rejoin;
 mod silent_members;
 
 use alloc::vec::Vec;
+use core::iter;
 use core::time::Duration;
 
 use self::early_joiners::EarlyJoiners;
@@ -106,6 +107,12 @@ impl Recovery {
 
         let mut seeds = SortedSeeds::default();
         for (addresses, has_answered) in self.contacts.fixed_seeds() {
+            // The usual case needs no search through all members.
+            if has_answered && addresses.len() == 1 {
+                seeds.answered += 1;
+                continue;
+            }
+
             let (members, others): (Vec<_>, Vec<_>) = addresses.iter().partition(is_member);
             seeds.answered += if has_answered { members.len().max(1) } else { 0 };
             match members[..] {
@@ -294,7 +301,10 @@ impl Recovery {
 
     /// Returns the next call to begin, or report to pass on.
     pub(crate) fn take_step(&mut self, cx: &mut Context) -> Option<Step> {
-        let step = self.contacts.take_step()?;
+        // Members that return in a surge stay listed as failed for a while, and each ack would start a push/pull.
+        let is_covered =
+            |step: &Step| cx.strain.is_growing && matches!(step, Step::Ping(Callee { list: None, .. }));
+        let step = iter::from_fn(|| self.contacts.take_step()).find(|step| !is_covered(step))?;
         if let Step::Reconnect { peer, is_routine } = &step {
             cx.stats.reconnects += 1;
             let severity = if *is_routine { Severity::Debug } else { Severity::Info };

@@ -191,7 +191,7 @@ impl Prober {
 
     /// Sets the probe tick while other members are known, and cancels it otherwise.
     pub(crate) fn schedule(&self, env: &mut Env, members: &Members) {
-        let interval = env.config().probe_interval;
+        let interval = env.load.probe_interval(env.config());
         if members.known() > 1 && !interval.is_zero() {
             env.set_tick(Timer::ProbeTick, interval);
         } else {
@@ -254,14 +254,16 @@ impl Prober {
             .waits(env.config(), view.members(), target)
             .with_load(env.load.answer_time(env.config()));
         let dial_at = sent + first_wait(env.config()).max(travel);
-        let timeout = sent + env.config().probe_timeout.max(travel);
+        // Under load most late members are only busy. The dial shows that, before other members are put to work.
+        let dial_time = env.load.answer_time(env.config()) / 2;
+        let timeout = sent + env.config().probe_timeout.max(travel) + dial_time;
         let deadline = sent + interval.max(travel.saturating_mul(TRAVELS));
         let is_dial_in_time = (dial_at < timeout || !travel.is_zero()) && dial_at < deadline;
         if is_dial_in_time && answers_streams(env.config(), member) {
             env.timers.set(Timer::ProbeUnanswered, dial_at);
         }
         if env.config().observers > 0 && !ack_wait.is_zero() && sent + ack_wait < deadline {
-            env.timers.set(Timer::ProbeRepeat, sent + ack_wait);
+            env.timers.set(Timer::ProbeRepeat, sent + ack_wait + dial_time);
         }
         if timeout < deadline {
             env.timers.set(Timer::ProbeTimeout, timeout);
@@ -327,6 +329,11 @@ impl Prober {
             probe.needs_inquiry = false;
             probe.has_host_answered = true;
         }
+    }
+
+    /// Whether the stream ping of the running probe has connected, and still waits for its answer.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.probe.as_ref().is_some_and(|it| it.has_host_answered && it.stream.is_some())
     }
 
     /// The stream ping for a target that has not sent an ack within [`first_wait`].

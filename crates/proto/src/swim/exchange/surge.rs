@@ -4,13 +4,15 @@
 //! its member list to a few peers instead, and the side that lacks members starts a push/pull.
 //!
 //! ```text
-//!   a join is withheld ─► pause ─► digests to the seed, both neighbours in the ring, and random members ─► quiet
+//!   a join is withheld ─► pause ─► digests to random members, and to both neighbours in the ring ─► quiet
 //!           ▲                         │ a peer lists other members
 //!           └──── push/pull ◄─────────┘
 //! ```
 //!
-//! A node that has just joined pulls from its seed, as long as that has all that its peers announce. The others
-//! have probably joined there too, so one exchange replaces several rounds among random members.
+//! Nodes that have joined early list only each other, so those rounds can end with equal but short lists. Each probe
+//! therefore carries a digest too, with the length of the longest list that its sender has heard of. A node waits until
+//! that length stops rising, and then pulls from a peer that has the whole list. So most nodes need one push/pull, and
+//! the seeds keep their time for the joins.
 //!
 //! Only a withheld join causes digests. So lists that differ for good, as by a policy, cause no lasting traffic.
 
@@ -19,9 +21,8 @@ use core::time::Duration;
 
 use crate::swim::backoff::Backoff;
 use crate::swim::env::Env;
-use crate::swim::identity::{Address, Peer};
+use crate::swim::identity::Peer;
 use crate::swim::load::SMALL_CLUSTER;
-use crate::swim::member::{Member, State};
 use crate::swim::members::table::{Members, RingDirection};
 use crate::swim::message::encode;
 use crate::swim::time::Instant;
@@ -41,30 +42,31 @@ const BUSY_JOINS_MIN: usize = 16;
 const WINDOW_INTERVALS: u32 = 5;
 /// The recipients of the digests after a withheld join. Random ones alone miss a few members.
 const ROUNDS: [Audience; 6] = [
-    Audience::Seed,
+    Audience::Random,
     Audience::Random,
     Audience::Neighbour(RingDirection::Forwards),
     Audience::Neighbour(RingDirection::Backwards),
     Audience::Random,
-    Audience::Seed,
+    Audience::Random,
 ];
-/// The pause after a push/pull is this many times its duration, so busy peers and slow links get fewer.
+/// The pause after a push/pull is this many times its duration, up to the stream timeout. So busy peers and slow links get fewer.
 const PAUSE_FACTOR: u32 = 12;
-/// The longest pause is random, between one stream timeout and this many.
-const PAUSE_TIMEOUTS_MAX: u32 = 3;
-/// The shortest pause is the probe timeout. It doubles this often while the seed has ever more members.
-const DOUBLINGS_MAX: u32 = 2;
+/// A push/pull ends within this many stream timeouts: for the dial, the request and the reply.
+const PULL_TIMEOUTS: u32 = 3;
+/// The shortest pause grows to one probe interval for this many members, because a full state costs more in a larger cluster.
+const MEMBERS_PER_INTERVAL: u32 = 150;
 /// Most push/pulls that one digest causes.
 const ATTEMPTS_MAX: u32 = 3;
-/// How long after its join a node pulls from its seed, and up to how many members. More would overload the seed.
-const SEED_TIME: Duration = Duration::from_secs(120);
-const SEED_MEMBERS_MAX: usize = 1500;
+/// For this many probe intervals, a node waits for a peer with the longest list. Then any longer list will do.
+const AWAITED_INTERVALS: u32 = 15;
+/// A cluster may grow for a long time, so a push/pull is postponed by at most this many probe intervals.
+const POSTPONED_INTERVALS: u32 = 60;
+/// For this many probe intervals after a withheld join, a longer list continues the surge. That outlasts all pauses.
+const RECENT_INTERVALS: u32 = 120;
 
 /// The recipient of a digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Audience {
-    /// Without a seed, a random member.
-    Seed,
     Neighbour(RingDirection),
     Random,
 }
@@ -75,19 +77,17 @@ messages! {
     pub(crate) struct ListDigest<'a> {
         seq: u32 = SeqNo,
         pub(crate) from: &'a [u8] = From,
+        /// The recipient. Older releases leave it empty.
+        pub(crate) to: &'a [u8] = To,
         members: u64 = Members,
         digest: u64 = Digest,
         is_reply: bool = Reply if is_set,
+        /// The length of the longest list that the sender has heard of in this surge.
+        longest: u64 = Longest if is_set,
     }
 }
 
 impl<'a> ListDigest<'a> {
-    pub(crate) fn encode(env: &'a Env, members: &Members, is_reply: bool) -> Vec<u8> {
-        let from = env.config().name.as_bytes();
-        let present = members.present() as u64;
-        encode(Kind::Nack, &Self { seq: 0, from, members: present, digest: members.digest(), is_reply })
-    }
-
     /// The digest in the body of a nack, if the nack is one.
     pub(crate) fn in_nack(body: &'a [u8]) -> Option<Self> {
         Self::read(&mut Reader::new(body)).ok().filter(|digest| digest.members > 0)
@@ -134,21 +134,32 @@ pub(crate) struct Surge {
     /// The peer with the longest list since the last push/pull.
     source: Option<Source>,
     next_pull: Instant,
-    seed: Option<Seed>,
+    began: Instant,
+    /// See [`Surge::is_recent`].
+    recent_until: Instant,
+    longest: Longest,
 }
 
-/// The peer that has answered the first join of this node.
-#[derive(Debug)]
-struct Seed {
-    addr: Address,
-    until: Instant,
-    pulls: u32,
+/// The longest member list that this node has heard of.
+#[derive(Debug, Default)]
+struct Longest {
+    members: u64,
+    /// Until when this node waits for a peer that has this list. `None` once its own list has been as long.
+    awaited_until: Option<Instant>,
+    /// When the cluster has probably stopped growing, unless this node hears of a longer list before.
+    settles_at: Instant,
+}
+
+impl Longest {
+    fn is_awaited(&self, now: Instant) -> bool {
+        self.awaited_until.is_some_and(|until| now < until)
+    }
 }
 
 /// A peer that lists members that this node lacks.
 #[derive(Debug)]
 struct Source {
-    /// `None` if this node does not list it. Datagrams are easily forged, so it is not dialled then.
+    /// `None` if it may belong to another cluster. A random member is dialled then.
     peer: Option<Peer>,
     members: u64,
     digest: u64,
@@ -168,7 +179,7 @@ impl Source {
 
 impl Surge {
     pub(crate) fn is_running(&self, now: Instant) -> bool {
-        self.joins.has_begun && (now < self.joins.calm_at || self.source.is_some())
+        self.joins.has_begun && (now < self.joins.calm_at || self.awaits_members(now))
     }
 
     /// Whether so many members join that some peers are probably short of processor time.
@@ -178,7 +189,12 @@ impl Surge {
 
     /// Whether further members are expected: no peers have confirmed the list since the last withheld join.
     pub(crate) fn is_growing(&self, now: Instant) -> bool {
-        self.is_running(now) && (self.round < 2 || self.source.is_some())
+        self.is_running(now) && (self.round < 2 || self.awaits_members(now))
+    }
+
+    /// Whether joins still come too fast for gossip. If a surge withheld a trickle of them, it would never end.
+    pub(crate) fn has_many_joins(&self, env: &Env) -> bool {
+        self.joins.is_high(env.now() + env.config().probe_interval)
     }
 
     /// Counts joins, after which the cluster has this many members.
@@ -190,6 +206,10 @@ impl Surge {
         let is_surge = self.joins.add(env, joins, joins_min);
         let is_busy = self.busy.add(env, joins, BUSY_JOINS_MIN + members / MEMBERS_PER_JOIN);
         self.joins.has_begun = was_running || (is_surge && members > SMALL_CLUSTER);
+        if self.joins.has_begun && !was_running {
+            self.longest = Longest::default();
+            self.began = env.now();
+        }
         self.busy.has_begun = was_busy || (is_busy && members > SMALL_CLUSTER);
     }
 
@@ -202,22 +222,61 @@ impl Surge {
     }
 
     /// Records a join that this node does not pass on. The rounds of digests begin anew.
-    pub(crate) fn record_withheld(&mut self, env: &mut Env) {
+    pub(crate) fn record_withheld(&mut self, env: &mut Env, members: &Members) {
+        if members.present() as u64 >= self.longest.members {
+            self.longest = Longest { members: members.present() as u64, ..Longest::default() };
+        }
+
+        self.recent_until = env.now() + env.config().probe_interval.saturating_mul(RECENT_INTERVALS);
         if self.round > 0 || env.timers.get(&Timer::SurgeDigest).is_none() {
             self.round = 0;
             self.schedule_round(env);
         }
     }
 
-    pub(crate) fn record_seed(&mut self, now: Instant, addr: &Address) {
-        self.seed.get_or_insert_with(|| Seed { addr: addr.clone(), until: now + SEED_TIME, pulls: 0 });
+    /// Whether this node has withheld a join that some members may still lack.
+    pub(crate) fn is_recent(&self, now: Instant) -> bool {
+        now < self.recent_until
     }
 
-    /// The seed, while this node prefers it to other members.
-    pub(crate) fn seed<'m>(&self, now: Instant, members: &'m Members) -> Option<&'m Member> {
-        let seed =
-            self.seed.as_ref().filter(|seed| now < seed.until && members.known() <= SEED_MEMBERS_MAX)?;
-        members.iter().find(|member| member.state == State::Alive && member.addr.same_socket(&seed.addr))
+    pub(crate) fn digest(&self, env: &Env, members: &Members, to: &[u8], is_reply: bool) -> Vec<u8> {
+        let digest = ListDigest {
+            seq: 0,
+            from: env.config().name.as_bytes(),
+            to,
+            members: members.present() as u64,
+            digest: members.digest(),
+            is_reply,
+            longest: if self.longest.is_awaited(env.now()) { self.longest.members } else { 0 },
+        };
+        encode(Kind::Nack, &digest)
+    }
+
+    /// The digest for the ping of a probe, during a surge and while this node still lacks members after one.
+    pub(crate) fn digest_for_probe(&self, env: &Env, members: &Members, to: &[u8]) -> Option<Vec<u8>> {
+        let now = env.now();
+        let is_wanted = self.is_recent(now) && (self.is_running(now) || self.longest.awaited_until.is_some());
+        // As long as the cluster grows, the probes of peers bring enough digests, so this one asks for no reply.
+        is_wanted.then(|| self.digest(env, members, to, self.longest.is_awaited(now)))
+    }
+
+    /// Follows the growth of the cluster. That prolongs a surge, in which this node sees few joins itself.
+    pub(crate) fn record_length(&mut self, env: &mut Env, members: &Members, list: &ListDigest<'_>) {
+        let length = list.longest.max(list.members);
+        let growth = length.saturating_sub(self.longest.members.max(members.present() as u64));
+        if self.is_recent(env.now()) && growth > 0 {
+            let awaited_until = env.now() + env.config().probe_interval.saturating_mul(AWAITED_INTERVALS);
+            let settles_at = awaited_until.min(env.now() + self.shortest_pause(env, length));
+            self.longest = Longest { members: length, awaited_until: Some(awaited_until), settles_at };
+
+            self.joins.has_begun = true;
+            self.record_joins(env, growth.min(u32::MAX.into()) as usize, members.known());
+            self.schedule_pull(env);
+        }
+    }
+
+    fn awaits_members(&self, now: Instant) -> bool {
+        self.source.is_some() || self.longest.is_awaited(now)
     }
 
     /// Returns the recipient of the digest that is due.
@@ -230,11 +289,11 @@ impl Surge {
         Some(audience)
     }
 
-    /// A reply is of no use before this node may pull again.
+    /// A node that knows of a longer list has nothing to offer.
     fn schedule_round(&self, env: &mut Env) {
         let pauses = Backoff::doubling(env.config().gossip_interval, ROUNDS.len() as u32);
         let due = env.now() + pauses.after(self.round as u32 / 2).max(env.load.margin());
-        env.timers.set(Timer::SurgeDigest, due.max(self.next_pull));
+        env.timers.set(Timer::SurgeDigest, due.max(self.longest.awaited_until.unwrap_or(due)));
     }
 
     /// Plans a push/pull if the sender of a digest lists further members. A digest is easily forged, so it begins no surge.
@@ -260,16 +319,11 @@ impl Surge {
     pub(crate) fn begin_pull(&mut self, env: &Env, members: &Members, random: Option<Peer>) -> Option<Peer> {
         let mut source =
             self.source.take().filter(|it| it.attempts < ATTEMPTS_MAX && it.has_news(members))?;
-        if let Some(seed) = &mut self.seed {
-            seed.pulls = seed.pulls.saturating_add(1);
-        }
-
-        let seed = self.seed(env.now(), members).map(|member| member.peer());
-        let peer = random.map(|random| seed.or_else(|| source.peer.take()).unwrap_or(random))?;
+        let peer = random.map(|random| source.peer.take().unwrap_or(random))?;
         source.attempts += 1;
         self.source = Some(source);
 
-        self.next_pull = env.now() + env.config().stream_timeout.saturating_mul(PAUSE_TIMEOUTS_MAX);
+        self.next_pull = env.now() + env.config().stream_timeout.saturating_mul(PULL_TIMEOUTS);
         Some(peer)
     }
 
@@ -279,29 +333,13 @@ impl Surge {
         let was_running = self.is_running(now);
         self.source.take_if(|source| !source.has_news(members));
 
-        let mut doublings = 0;
-        if let Some(seed) = &mut self.seed {
-            if self.source.as_ref().is_some_and(|source| source.attempts > 0) {
-                seed.until = now;
-            } else if now < seed.until {
-                doublings = seed.pulls;
-            }
-        }
-
-        let config = env.config();
-        let shortest = Backoff::doubling(config.probe_timeout, DOUBLINGS_MAX).after(doublings);
-        let pause = duration.saturating_mul(PAUSE_FACTOR).max(env.load.margin()).max(shortest);
-        let timeout = config.stream_timeout;
-        let spread = if was_running {
-            env.rng.duration(timeout.saturating_mul(PAUSE_TIMEOUTS_MAX - 1))
-        } else {
-            Duration::ZERO
-        };
-        let pause = pause.min(timeout.saturating_add(spread));
+        let shortest = self.shortest_pause(env, members.known() as u64);
+        let for_load = duration.saturating_mul(PAUSE_FACTOR).max(env.load.margin());
+        let pause = for_load.max(shortest).min(env.config().stream_timeout);
         self.next_pull = now + pause;
 
         // This node learns of few joins during the pause. That is no calm, if it has just learned of many, or its peer is slow.
-        if was_running && (now + window(env) / 2 < self.joins.calm_at || pause > window(env)) {
+        if was_running && (now + window(env) / 2 < self.joins.calm_at || for_load > window(env)) {
             self.joins.calm_at = self.joins.calm_at.max(self.next_pull + pause.max(window(env) / 2));
         }
         if env.timers.get(&Timer::SurgeDigest).is_some() {
@@ -310,11 +348,25 @@ impl Surge {
         self.schedule_pull(env);
     }
 
+    /// The shortest time between two push/pulls in a cluster of this many members. It grows with the age of the surge, so
+    /// that a short one ends soon.
+    fn shortest_pause(&self, env: &Env, members: u64) -> Duration {
+        let members = u32::try_from(members).unwrap_or(u32::MAX);
+        let for_size = env.config().probe_interval.saturating_mul(members) / MEMBERS_PER_INTERVAL;
+        for_size.min(env.now().since(self.began)).max(env.config().probe_timeout)
+    }
+
     fn schedule_pull(&self, env: &mut Env) {
-        if self.source.is_some() {
-            let due = self.next_pull.max(env.now());
-            env.timers.set(Timer::SurgePull, due);
+        let Some(source) = &self.source else { return };
+
+        let mut due = self.next_pull.max(env.now());
+        if let Some(until) = self.longest.awaited_until {
+            let until = if source.members < self.longest.members { until } else { self.longest.settles_at };
+            let latest = self.next_pull.max(self.began)
+                + env.config().probe_interval.saturating_mul(POSTPONED_INTERVALS);
+            due = due.max(until.min(latest));
         }
+        env.timers.set(Timer::SurgePull, due);
     }
 }
 

@@ -34,7 +34,7 @@ impl Gossip {
         let may_begin = self.prober.record_tick();
         if may_begin {
             self.begin_probe(cx);
-        } else {
+        } else if !self.is_probe_target_busy(cx) {
             let ping = self.prober.ping_again(&mut self.env, self.view.members());
             self.send_all(cx, ping);
         }
@@ -47,16 +47,16 @@ impl Gossip {
         }
 
         let Some(ping) = self.prober.begin(&mut self.env, cx, &self.view, &self.round_trips) else { return };
-        let attachment = match self.prober.target() {
-            Some(target) if ping.piggyback == Piggyback::Broadcasts => {
-                cx.delegate.probe_attachment(&self.view.members()[target])
-            }
-            _ => None,
+        let Some(target) = self.prober.target().filter(|_| ping.piggyback == Piggyback::Broadcasts) else {
+            return self.send(cx, ping);
         };
-        let Some(attachment) = attachment else { return self.send(cx, ping) };
 
-        let attachment = [&[Kind::User as u8], &attachment[..]].concat();
-        let messages = [&ping.message[..], &attachment];
+        let target = &self.view.members()[target];
+        let digest = self.list_digest_for_probe(cx, target);
+        let attachment =
+            cx.delegate.probe_attachment(target).map(|it| [&[Kind::User as u8], &it[..]].concat());
+        let messages =
+            [Some(&ping.message[..]), digest.as_deref(), attachment.as_deref()].into_iter().flatten();
         let parts = self.disseminator.piggyback(&self.env, cx, &self.view, &self.link, &ping.to, messages);
         self.link.send_parts(&mut self.env, &ping.to, parts, Encoding::COMMON);
     }
@@ -87,15 +87,23 @@ impl Gossip {
     }
 
     /// Under load, a silent member becomes suspect only if an inquiry has found its host silent too.
-    pub(super) fn end_probe_at_deadline(&mut self, cx: &mut Cx<'_>) {
+    fn excuses_probe_target(&self, cx: &Cx<'_>) -> bool {
         let config = self.env.config();
         let is_undecided =
             |slot| !self.verdicts.contains(slot) && !self.sites.is_lost(self.view.members(), slot);
-        let is_excused = self.env.load.excuses_silence(config, self.env.now())
+        self.env.load.excuses_silence(config, self.env.now())
             && self.detects_unreachable(cx)
             && !config.disable_stream_pings
-            && self.prober.target().is_some_and(is_undecided);
+            && self.prober.target().is_some_and(is_undecided)
+    }
 
+    /// Whether the host of an excused target has accepted a connection. Further pings would only add to the load.
+    pub(super) fn is_probe_target_busy(&self, cx: &Cx<'_>) -> bool {
+        self.prober.is_connected() && self.excuses_probe_target(cx)
+    }
+
+    pub(super) fn end_probe_at_deadline(&mut self, cx: &mut Cx<'_>) {
+        let is_excused = self.excuses_probe_target(cx);
         let excused = if is_excused { self.prober.excuse_silence(&mut self.env) } else { None };
         let end =
             excused.unwrap_or_else(|| self.prober.end_at_deadline(&mut self.env, cx, self.view.members()));

@@ -202,6 +202,7 @@ impl Gossip {
         match input {
             Input::Timeout => {
                 self.env.measure_load(self.view.members().known());
+                self.env.review_load(self.surge.keeps_peers_busy(cx.now()));
                 while let Some((due, timer, ())) = self.env.timers.pop_if(|due| due <= cx.now()) {
                     self.handle_timer(cx, due, timer);
                 }
@@ -249,6 +250,7 @@ impl Gossip {
         match timer {
             Timer::ProbeTick => self.handle_probe_tick(cx),
             Timer::ProbeUnanswered => self.dial_probe_target(),
+            Timer::ProbeRepeat | Timer::ProbeTimeout if self.is_probe_target_busy(cx) => {}
             Timer::ProbeRepeat => self.repeat_probe(cx),
             Timer::ProbeTimeout => {
                 self.ping_indirectly(cx, RelayChoice::Random);

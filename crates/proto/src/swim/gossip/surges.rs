@@ -1,5 +1,6 @@
 //! Replaces the gossip about joins during a [surge](crate::swim::exchange::surge).
 
+use alloc::vec::Vec;
 use core::mem;
 
 use crate::swim::cx::Cx;
@@ -8,6 +9,7 @@ use crate::swim::exchange::request::{Purpose, Request};
 use crate::swim::exchange::surge::{Audience, ListDigest};
 use crate::swim::gossip::Gossip;
 use crate::swim::identity::{Address, Peer};
+use crate::swim::limits::CLAIM_MAX;
 use crate::swim::load::Strain;
 use crate::swim::member::{Member, State};
 use crate::swim::members::table::RingDirection;
@@ -19,6 +21,7 @@ impl Gossip {
     pub(crate) fn strain(&self, now: Instant) -> Strain {
         Strain {
             margin: self.env.load.margin(),
+            is_busy: self.env.load.is_strained(),
             is_surge: self.surge.is_running(now),
             is_growing: self.surge.is_growing(now),
             has_large_state: !self.jobs.is_empty(),
@@ -46,11 +49,12 @@ impl Gossip {
         }
 
         self.surge.record_joins(&self.env, 1, members.known());
-        if !self.surge.is_running(self.env.now()) {
+        let is_merged = cx.connected_host.is_some() && self.surge.is_running(self.env.now());
+        if !is_merged && !self.surge.has_many_joins(&self.env) {
             return false;
         }
 
-        self.surge.record_withheld(&mut self.env);
+        self.surge.record_withheld(&mut self.env, members);
         self.push_pulls.reset_growth(members);
         true
     }
@@ -70,12 +74,8 @@ impl Gossip {
 
         let Some(audience) = self.surge.begin_round(&mut self.env) else { return };
         let Audience::Neighbour(direction) = audience else {
-            let seed =
-                if audience == Audience::Seed { self.surge.seed(self.env.now(), members) } else { None };
-            let seed = seed.filter(|seed| cx.delegate.reads_list_digests(seed));
-            let chosen =
-                seed.or_else(|| Some(&members[members.random(me, &mut self.env.rng, 1, &is_reader).pop()?]));
-            return self.send_all(cx, chosen.map(|member| self.list_digest(member.peer(), false)));
+            let chosen = members.random(me, &mut self.env.rng, 1, &is_reader).pop();
+            return self.send_all(cx, chosen.map(|slot| self.list_digest(members[slot].peer(), false)));
         };
 
         // The members up to the next reader get no digest from any node, so they get the state of this one.
@@ -96,19 +96,40 @@ impl Gossip {
     }
 
     pub(super) fn receive_list_digest(&mut self, cx: &mut Cx<'_>, from: &Address, list: ListDigest<'_>) {
-        // Each digest costs a pass over all members, and a node sends it in a datagram of its own.
+        // Each digest costs a pass over all members, and a node sends only one in a datagram.
         let is_repeated = mem::replace(&mut cx.has_list_digest, true);
         if is_repeated || !self.compares_lists(cx) {
             return;
         }
 
         let members = self.view.members();
+        self.surge.record_length(&mut self.env, members, &list);
+
         let is_sender = |member: &&Member| !member.state.is_gone() && member.addr.same_socket(from);
         let sender = members.get(list.from).filter(is_sender).map(|member| member.peer());
         match sender {
             Some(peer) if list.needs_reply(members) => self.send(cx, self.list_digest(peer, true)),
-            sender => self.surge.compare(&mut self.env, members, sender, list),
+            sender => {
+                let sender = sender.or_else(|| self.unlisted_sender(from, &list));
+                self.surge.compare(&mut self.env, members, sender, list);
+            }
         }
+    }
+
+    /// The sender of a digest, if it is probably one of the members that this node has missed in a surge. A node of
+    /// another cluster may send to a reused address, but not to this node's name.
+    fn unlisted_sender(&self, from: &Address, list: &ListDigest<'_>) -> Option<Peer> {
+        let config = self.env.config();
+        let is_plausible = self.surge.is_recent(self.env.now())
+            && list.to == config.name.as_bytes()
+            && config.allows(&from.host)
+            && list.from.len() <= CLAIM_MAX;
+        is_plausible.then(|| Peer::new(from.clone(), list.from.into()))
+    }
+
+    pub(super) fn list_digest_for_probe(&self, cx: &Cx<'_>, target: &Member) -> Option<Vec<u8>> {
+        let digest = self.surge.digest_for_probe(&self.env, self.view.members(), target.name.as_bytes());
+        digest.filter(|_| cx.delegate.reads_list_digests(target))
     }
 
     pub(super) fn pull_withheld_joins(&mut self) {
@@ -120,11 +141,8 @@ impl Gossip {
         }
     }
 
-    /// Records the seed of a join. In a surge, notifies the layer above, which needs the states of the new members.
+    /// In a surge, notifies the layer above, which needs the states of the new members.
     pub(super) fn report_exchange(&mut self, cx: &mut Cx<'_>, request: &Request) {
-        if request.purpose != Purpose::Sync && !request.peer.addr.same_socket(&self.view.local().addr) {
-            self.surge.record_seed(self.env.now(), &request.peer.addr);
-        }
         if !self.surge.is_running(self.env.now()) || self.is_name_taken() {
             return;
         }
@@ -139,7 +157,7 @@ impl Gossip {
     }
 
     fn list_digest(&self, to: Peer, is_reply: bool) -> Outgoing {
-        let message = ListDigest::encode(&self.env, self.view.members(), is_reply);
+        let message = self.surge.digest(&self.env, self.view.members(), to.name(), is_reply);
         Outgoing { to, message, piggyback: Piggyback::Nothing }
     }
 }

@@ -213,7 +213,12 @@ impl Rig {
     /// Panics unless the member is declared dead after exactly `most`. Returns that time.
     fn until_dead(&mut self, name: &str, timeout: Duration) -> Duration {
         let last = Duration::from_millis(1);
-        self.jump(timeout - last);
+        // In a small cluster, this node's own probes would confirm the suspicion. In a large one, a stall would prolong it.
+        if self.gossip.members().known() > 32 {
+            self.pass(timeout - last);
+        } else {
+            self.jump(timeout - last);
+        }
         assert_eq!(self.state(name), State::Suspect, "dead too early");
         self.jump(last);
         assert_eq!(self.state(name), State::Dead, "not dead after {timeout:?}");

@@ -145,7 +145,7 @@ impl Replica {
 
         if is_source && digests.follows_push_pull && ![0, own.member_states].contains(&digests.member_states)
         {
-            self.sync.pull_new_states(cx, table, &self.sets, peer.clone());
+            self.sync.pull_new_states(cx, &self.sets, peer.clone());
         }
 
         let has_records = cx.verifier.is_some();

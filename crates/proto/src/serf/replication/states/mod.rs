@@ -77,10 +77,10 @@ impl MemberStates {
         MemberState::of(self.store(set).get(key).and_then(|entry| entry.value.as_ref()))
     }
 
-    /// Whether only repairs spread the entry of this key: it is the first one of a member that joins in a surge.
+    /// Whether only repairs spread the entry of this key: it is the first one of a member that joins or returns in a surge.
     pub(super) fn is_withheld(&self, cx: &Context, table: &Table, set: Set, key: &[u8]) -> bool {
-        owner_of(set, key).is_some_and(|(owner, _)| joins_in_surge(cx, table, owner))
-            && self.store(set).get(key).is_none()
+        let Some((owner, _)) = owner_of(set, key) else { return false };
+        joins_in_surge(cx, table, owner) && (!table.is_present(owner) || self.store(set).get(key).is_none())
     }
 
     /// Merges an entry from the host `source`, which supersedes the stored one.

@@ -31,6 +31,8 @@ const DOUBLINGS_MAX: u32 = 5;
 const ROUNDS_PER_QUESTIONER: usize = 8;
 /// The peers that such a node asks in each round.
 const QUESTIONS_MAX: usize = 96;
+/// An overloaded node pauses for this many margins more, or it would ask faster than it can read the replies.
+const MARGINS_PER_ROUND: u32 = 8;
 /// The rounds in which a node finds a peer that has caught up, if its cluster is running.
 const FIRST_ROUNDS: u32 = 2;
 /// After this many stream timeouts without progress, the live peers that are left count as silent.
@@ -274,10 +276,12 @@ impl CatchUp {
         let asks_many =
             self.is_accepted || earlier.nth(self.rounds as usize / ROUNDS_PER_QUESTIONER).is_none();
         let longest = pauses.after(DOUBLINGS_MAX);
-        match (asks_many, cx.strain.is_growing) {
-            (true, false) => (QUESTIONS_MAX, longest / 2),
-            (true, true) | (false, false) => (1, longest),
-            (false, true) => (1, longest * 4),
+        match asks_many {
+            true if !cx.strain.is_growing => {
+                (QUESTIONS_MAX, longest / 2 + cx.strain.margin.saturating_mul(MARGINS_PER_ROUND))
+            }
+            false if cx.strain.is_busy => (1, longest * 4),
+            _ => (1, longest),
         }
     }
 

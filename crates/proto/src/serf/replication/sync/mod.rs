@@ -216,8 +216,8 @@ impl Synchronizer {
             return self.catch_up.record_source(set, &source);
         }
 
-        // In a surge, nearly each peer differs, and one that is behind does not end the wait.
-        let is_one_of_many = cx.strain.is_surge && source.is_behind && set != Set::Values;
+        // In a busy cluster, nearly each peer differs, and one that is behind does not end the wait.
+        let is_one_of_many = cx.strain.is_busy && source.is_behind && set != Set::Values;
         let is_urgent = (!self.catch_up.is_caught_up(set) && !is_one_of_many) || source.new_floor > 0;
         let must_yield = cx.enforces_roles() && !is_urgent && repairs.must_yield(cx, &source.peer);
         if must_yield || !repairs.may_begin(cx, is_urgent) || (!is_urgent && repairs.excuses_difference(cx)) {
@@ -239,10 +239,10 @@ impl Synchronizer {
     }
 
     /// Begins a repair of the member states without its pause, if members have joined since the last one.
-    pub(super) fn pull_new_states(&mut self, cx: &mut Context, table: &Table, sets: &Sets, peer: Peer) {
+    pub(super) fn pull_new_states(&mut self, cx: &mut Context, sets: &Sets, peer: Peer) {
         let index = sets.store(Set::MemberStates).index();
         let repairs = &mut self.repairs[Set::MemberStates as usize];
-        if !repairs.is_running() && repairs.has_new_members(cx) && index.len() < table.present() {
+        if !repairs.is_running() && repairs.has_new_members(cx) {
             let source = Source::unproven(peer);
             repairs.begin_without_sums(cx, index, source);
         }

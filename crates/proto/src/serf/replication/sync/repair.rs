@@ -18,7 +18,7 @@ use crate::serf::replication::index::{BUCKETS, Index, Span, bucket_of};
 use crate::serf::replication::messages::{Digests, encode, encode_pull};
 use crate::serf::replication::set::Set;
 use crate::serf::replication::store::COMPARED_MAX;
-use crate::swim::{Backoff, Instant, Name, Peer};
+use crate::swim::{Backoff, Instant, Name, Peer, Strain};
 use crate::vec_map::VecSet;
 
 /// The pause after a repair, as a fraction of the probe timeout. Under constant writes, digests differ often.
@@ -32,6 +32,11 @@ const FAILED_DOUBLINGS_MAX: u32 = 4;
 const TIMEOUTS_MAX: u32 = 6;
 /// For this many probe intervals after a pause, a source without news leaves the next repair to another peer.
 const YIELDED_PROBES: u32 = 5;
+
+/// The pause between two repairs of member states, in probe intervals, while a surge brings further members.
+const GROWING_INTERVALS: u32 = 60;
+/// The same in a busy cluster, in margins. Its member lists differ, and so do most digests.
+const BUSY_MARGINS: u32 = 32;
 
 /// For this fraction of the probe timeout after a change, gossip may still be carrying it.
 const IN_FLIGHT_PART: u32 = 10;
@@ -196,13 +201,16 @@ impl Repairs {
         let fruitless =
             if self.has_new_members(cx) { self.fruitless.min(FAILED_DOUBLINGS_MAX) } else { self.fruitless };
         let usual = Backoff::doubling(gossip.probe_timeout / PAUSE_PART, DOUBLINGS_MAX).after(fruitless);
-        // While members arrive, their states follow the push/pulls.
-        let in_surge = match self.set {
-            Set::MemberStates if cx.strain.is_growing => gossip.stream_timeout,
-            Set::MemberStates | Set::Parts if cx.strain.is_surge => gossip.probe_interval,
-            _ => Duration::ZERO,
+        let Strain { margin, is_busy, is_growing, .. } = cx.strain;
+        let under_load = match self.set {
+            // While members arrive, their states follow the push/pulls.
+            Set::MemberStates if is_growing => gossip.probe_interval.saturating_mul(GROWING_INTERVALS),
+            Set::MemberStates | Set::Parts if is_busy => {
+                gossip.probe_interval.max(margin.saturating_mul(BUSY_MARGINS))
+            }
+            _ => margin.saturating_mul(2),
         };
-        usual.max(in_surge).max(cx.strain.margin.saturating_mul(2))
+        usual.max(under_load)
     }
 
     /// Records that a peer has the same digest, so no lasting cause makes digests differ.
