@@ -20,7 +20,7 @@ const REST_BYTES: usize = 256;
 const CODE_BYTES_MAX: usize = 32;
 /// A state that every start passes through is announced only after this time, or a large cluster would be flooded.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Most members that announce the same one of those states. Each announcement goes to all members, so those of a whole
+/// Most members that announce the same problem with values or sites. Each announcement goes to all members, so those of a whole
 /// fleet would keep a busy cluster from ever catching up.
 const ANNOUNCERS_MAX: usize = 32;
 /// Limits the gossip about a fault that comes and goes.

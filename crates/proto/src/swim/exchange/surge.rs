@@ -260,7 +260,8 @@ impl Surge {
         is_wanted.then(|| self.digest(env, members, to, self.longest.is_awaited(now)))
     }
 
-    /// Follows the growth of the cluster. That prolongs a surge, in which this node sees few joins itself.
+    /// Follows the growth of the cluster. That prolongs a surge or resumes a recent one, because this node sees few of the
+    /// joins itself.
     pub(crate) fn record_length(&mut self, env: &mut Env, members: &Members, list: &ListDigest<'_>) {
         let length = list.longest.max(list.members);
         let growth = length.saturating_sub(self.longest.members.max(members.present() as u64));
