@@ -122,14 +122,7 @@ def only_a_terminal_gets_a_hint():
     assert run(f"{command} 2>&1").endswith("Total Responses: 0\n")
 
 
-def queued_queries():
-    places = ["", *(f"ip netns exec web-{number}" for number in range(1, 6))]
-    return sum(int(json.loads(run(f"{place} serf info -format=json"))["serf"]["query_queue"]) for place in places)
-
-
 def hashicorp_agent_sees_an_ordinary_query():
-    # HashiCorp's agent also runs a query from before its join, as long as peers still repeat it.
-    until("the end of earlier queries", queued_queries, 0)
     key = Path("/etc/serf/key").read_text().strip()
     start("old", f"{HASHICORP} agent -node=old -bind=10.0.0.100:7947 -rpc-addr=127.0.0.1:7374 -encrypt={key}"
           " -join=10.0.0.100:7946 -tag role=old -event-handler='query:deploy=tee -a deployed'")

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serfdom_proto::serf::state::Write;
-use serfdom_proto::serf::{Command, Event, Query, Tags};
+use serfdom_proto::serf::{Command, Config, Event, Query, Status, Tags};
 use serfdom_proto::swim::CommandId;
 use serfdom_sim::{Link, NodeIndex, Sim};
 
@@ -107,4 +107,21 @@ fn nodes_that_have_noticed_loss_do_not_wait_for_probes() {
     }
     // Three rings alone would leave about one in fifty to the probes.
     assert!(late <= 1, "{late}");
+}
+
+#[test]
+fn member_of_another_program_gets_no_query_from_before_its_join() {
+    for seed in 0..4 {
+        let sim = &mut cluster(seed, 20);
+        sim.command(0, query);
+        sim.run(300 * MS);
+
+        // Like HashiCorp's agent, it has no mark, and would run any query that reaches it.
+        let late = sim.add(Config { protocol_version: 2, replay_events: true, ..Sim::lan(20) }).unwrap();
+        sim.join(late, 1);
+        sim.run(10 * SECOND);
+
+        assert_eq!(sim.status(0, late), Status::Alive);
+        assert_eq!(sim.node(late).unwrap().stats().queries, 0, "seed {seed}");
+    }
 }
