@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 
 use crate::serf::context::Context;
 pub(crate) use crate::serf::extension_header::Header;
-use crate::serf::mark;
 use crate::serf::members::table::{Record, Table};
 use crate::swim::Peer;
 use crate::wire::{Dialect, Value, Writer};
@@ -51,15 +50,10 @@ pub(crate) fn encode_with<'a>(
     message
 }
 
-/// Whether a member is present, and reads these messages.
-pub(crate) fn is_reader(record: &Record) -> bool {
-    record.status().is_present() && mark::has_state(&record.identity().meta)
-}
-
 /// The member of this name at its listed address, if it is another node and reads these messages.
 pub(crate) fn reader(cx: &Context, table: &Table, name: &[u8]) -> Option<Peer> {
     let record = table.get(name)?;
-    if is_reader(record) && !cx.is_me(name) { Some(record.to_peer()) } else { None }
+    if record.reads_state() && !cx.is_me(name) { Some(record.to_peer()) } else { None }
 }
 
 /// All other members that read these messages, beginning at a random one.
@@ -67,5 +61,5 @@ pub(crate) fn readers<'t>(cx: &mut Context, table: &'t Table) -> impl Iterator<I
     let start = cx.rng.below(table.len());
     let me = cx.name().clone();
     let rotated = table.iter().skip(start).chain(table.iter().take(start));
-    rotated.filter(move |record| is_reader(record) && *record.name() != me)
+    rotated.filter(move |record| record.reads_state() && *record.name() != me)
 }

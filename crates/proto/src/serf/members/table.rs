@@ -12,6 +12,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
 use crate::serf::condition::{Cause, Condition};
+use crate::serf::mark;
 use crate::serf::member::{Member, Status};
 use crate::serf::members::intents::{Intent, IntentSource};
 use crate::swim::{Address, Identity, Instant, MemberList, Name, Occupant, Others, Peer};
@@ -87,6 +88,11 @@ impl Record {
         self.is_unreachable
     }
 
+    /// Whether the member is present, and exchanges replicated state.
+    pub(crate) fn reads_state(&self) -> bool {
+        self.status.is_present() && mark::has_state(&self.identity.meta)
+    }
+
     pub(crate) fn cause(&self) -> &Cause {
         self.cause.as_deref().unwrap_or(&Cause::Joined)
     }
@@ -133,6 +139,8 @@ pub(crate) struct Table {
     counts: [usize; 5],
     /// Number of unreachable members.
     unreachable: usize,
+    /// Number of members for which [`Record::reads_state`] holds.
+    state_readers: usize,
     /// Failed and left members, by the time of that change.
     gone: VecSet<(Instant, Name)>,
     version: u64,
@@ -149,6 +157,7 @@ impl Table {
             hasher: FixedState::with_seed(seed),
             counts: [0; 5],
             unreachable: 0,
+            state_readers: 0,
             gone: VecSet::new(),
             version: 1,
             changed: None,
@@ -183,6 +192,11 @@ impl Table {
     /// Number of unreachable members.
     pub(crate) fn unreachable(&self) -> usize {
         self.unreachable
+    }
+
+    /// Number of present members that exchange replicated state.
+    pub(crate) fn state_readers(&self) -> usize {
+        self.state_readers
     }
 
     /// Number of members that are alive or leaving.
@@ -252,6 +266,7 @@ impl Table {
         let at = self.records.len();
         let name_hash = hash(&self.hasher, &record);
         self.counts[record.status as usize] += 1;
+        self.state_readers += usize::from(record.reads_state());
 
         self.records.push(record);
         self.record_change(at);
@@ -272,7 +287,9 @@ impl Table {
 
         self.counts[record.status as usize] -= 1;
         self.counts[status as usize] += 1;
+        self.state_readers -= usize::from(record.reads_state());
         record.status = status;
+        self.state_readers += usize::from(record.reads_state());
 
         let is_unreachable = record.is_unreachable && status.is_present();
         self.set_condition(at, Condition { is_unreachable, since: now, cause });
@@ -292,7 +309,10 @@ impl Table {
 
     /// Replaces the identity of a member by one with the same name.
     pub(super) fn set_identity(&mut self, at: usize, identity: Arc<Identity>) {
-        self.records[at].identity = identity;
+        let record = &mut self.records[at];
+        self.state_readers -= usize::from(record.reads_state());
+        record.identity = identity;
+        self.state_readers += usize::from(record.reads_state());
         self.record_change(at);
     }
 
@@ -316,6 +336,7 @@ impl Table {
             self.gone.remove(&(since, record.name().clone()));
         }
         self.counts[record.status as usize] -= 1;
+        self.state_readers -= usize::from(record.reads_state());
     }
 }
 
@@ -370,6 +391,24 @@ mod tests {
         table.remove(0);
         assert_eq!([b"a", b"b", b"c"].map(|name| table.find(name)), [None, Some(1), Some(0)]);
         assert_eq!(table.present(), 2);
+    }
+
+    #[test]
+    fn count_of_state_readers_follows_status_and_mark() {
+        let mut table = table(&["a", "b"]);
+        let meta = Arc::from(&b"\xff\x80\xc1\x53\x02"[..]);
+        let marked = |name| Arc::new(Identity { meta: Arc::clone(&meta), ..(*identity(name, 2)).clone() });
+        assert_eq!(table.state_readers(), 0);
+
+        table.insert(Record::new(marked("c"), Instant::ZERO));
+        table.set_identity(0, marked("a"));
+        assert_eq!(table.state_readers(), 2);
+
+        table.set_status(0, Status::Failed, Cause::Joined, Instant::ZERO);
+        assert_eq!(table.state_readers(), 1);
+        table.set_status(0, Status::Alive, Cause::Joined, Instant::ZERO);
+        table.set_identity(2, identity("c", 2));
+        assert_eq!(table.state_readers(), 1);
     }
 
     #[test]

@@ -116,7 +116,7 @@ impl Requests {
             return Err(RequestError::NoMember(to));
         };
         let is_local = cx.is_me(to.as_bytes());
-        if !is_local && !extension::is_reader(record) {
+        if !is_local && !record.reads_state() {
             return Err(RequestError::Unsupported(to));
         }
         let to_member = || self.sent.values().filter(|sent| sent.to == to).count();

@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 
 use super::Replica;
 use crate::serf::context::Context;
-use crate::serf::extension;
 use crate::serf::member::Status;
 use crate::serf::members::table::{self, Table};
 use crate::serf::replication::set::Set;
@@ -47,7 +46,7 @@ impl Replica {
                 _ => !listed.is_unreachable(),
             }
         };
-        let others = table.iter().filter(|listed| extension::is_reader(listed) && listed.name() != cx.name());
+        let others = table.iter().filter(|listed| listed.reads_state() && listed.name() != cx.name());
         others.filter(is_peer).map(|listed| listed.name().clone()).collect()
     }
 

@@ -15,7 +15,6 @@ use alloc::vec::Vec;
 
 use crate::serf::command::{Failure, Outcome};
 use crate::serf::context::Context;
-use crate::serf::extension;
 use crate::serf::member::{Member, NodeState};
 use crate::serf::members::table::Table;
 use crate::serf::replication::records::RecordSet;
@@ -320,7 +319,7 @@ impl Replica {
     pub(crate) fn member_changed(&mut self, cx: &mut Context, table: &Table, name: &Name) {
         self.sets.states.follow_member(cx, table, name);
 
-        let reader = table.get(name.as_bytes()).filter(|record| extension::is_reader(record));
+        let reader = table.get(name.as_bytes()).filter(|record| record.reads_state());
         if reader.is_none_or(|record| record.is_unreachable()) {
             self.sync.stop_waiting_for(cx, name);
         }

@@ -271,8 +271,7 @@ impl CatchUp {
         }
 
         // Further nodes ask many as time passes, since the first may be stuck.
-        let mut earlier =
-            table.iter().filter(|record| extension::is_reader(record) && record.name() < cx.name());
+        let mut earlier = table.iter().filter(|record| record.reads_state() && record.name() < cx.name());
         let asks_many =
             self.is_accepted || earlier.nth(self.rounds as usize / ROUNDS_PER_QUESTIONER).is_none();
         let longest = pauses.after(DOUBLINGS_MAX);
@@ -326,7 +325,7 @@ impl CatchUp {
         }
         let consulted = &self.consulted[Set::Parts as usize];
         let is_source = |record: &Record| {
-            extension::is_reader(record)
+            record.reads_state()
                 && Set::Parts.is_kept_by(record)
                 && !record.is_unreachable()
                 && !consulted.contains_key(record.name())

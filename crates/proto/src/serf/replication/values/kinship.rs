@@ -285,11 +285,13 @@ impl Kinship {
 
     /// The live members that exchange values, this node included.
     pub(super) fn present<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = &'a Record> {
-        table.iter().filter(|record| extension::is_reader(record) && !self.is_foreign(record.name()))
+        table.iter().filter(|record| record.reads_state() && !self.is_foreign(record.name()))
     }
 
+    /// The number of [present](Self::present) members. A waiting node needs it in each round, so it reads no list.
     pub(crate) fn count_present(&self, table: &Table) -> usize {
-        self.present(table).count()
+        let foreign = self.foreign().filter_map(|name| table.get(name.as_bytes()));
+        table.state_readers() - foreign.filter(|record| record.reads_state()).count()
     }
 
     /// The live and the absent members that exchange values.

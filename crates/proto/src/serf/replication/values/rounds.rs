@@ -8,6 +8,7 @@ use core::time::Duration;
 
 use crate::serf::command::{Failure, Outcome};
 use crate::serf::context::Context;
+use crate::serf::mark;
 use crate::serf::members::table::{Record, Table};
 use crate::serf::replication::index::{Index, SETTLING};
 use crate::serf::replication::messages::{Question, Sums};
@@ -16,7 +17,6 @@ use crate::serf::replication::store::Store;
 use crate::serf::replication::values::comparison::{Answer, Comparison};
 use crate::serf::replication::values::kinship::Kinship;
 use crate::serf::state::{DELETION_BYTES_MAX, Obstacle, StateError};
-use crate::serf::{extension, mark};
 use crate::swim::{CommandId, Instant, Name};
 
 /// A round ends after this time without progress. The next one waits as long.
@@ -233,7 +233,7 @@ fn voters<'a>(
 ) -> impl Iterator<Item = &'a Record> + use<'a> {
     let me = cx.name().clone();
     table.iter().filter(move |record| {
-        extension::is_reader(record) && *record.name() != me && !kinship.is_foreign(record.name())
+        record.reads_state() && *record.name() != me && !kinship.is_foreign(record.name())
     })
 }
 
