@@ -231,7 +231,6 @@ async fn values_part(agent: &Client, list: Option<&[Problem]>) -> Result<Part> {
     let agreement = match agree {
         true => "in agreement with the live members",
         false if status.confirmed => "different from other members",
-        false if status.possibly_stale => "possibly stale",
         false => state,
     };
     let mut lines = vec![format!("{}, {agreement}.", counted(status.keys as u64, "key"))];

@@ -44,7 +44,8 @@ pub(super) async fn accept(flags: &Flags, out: &mut Output) -> Result {
     values::accept(&agent).await.map_err(call_failed)?;
     if !absent.is_empty() {
         info::warn(&escape_control(format!(
-            "the cluster no longer waits for these absent members, so a key rotation may lock them out: {}",
+            "the cluster no longer waits for these absent members, so a key rotation may lock out those without \
+             an invitation: {}",
             first_of(&absent, NAMED_MAX)
         )));
     }
@@ -92,6 +93,7 @@ fn reject_arguments(flags: &Flags) -> Result {
 pub(in crate::commands) fn state(status: &Status) -> &'static str {
     match (status.confirmed, status.readable) {
         (true, _) => "confirmed",
+        (false, true) if status.possibly_stale => "possibly stale",
         (false, true) => "from disk",
         (false, false) => "behind",
     }
@@ -200,6 +202,16 @@ pub(in crate::commands) fn problems(status: &Status) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn possibly_stale_values_are_a_state_of_their_own() {
+        let mut status = Status::default();
+        status.readable = true;
+        assert_eq!(state(&status), "from disk");
+
+        status.possibly_stale = true;
+        assert_eq!(state(&status), "possibly stale");
+    }
 
     #[test]
     fn each_trouble_names_its_way_out() {

@@ -158,7 +158,7 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         about: "Stop waiting for members and seeds that do not answer, and treat this agent's values as \
             the cluster's, even if they are out of date.\n\
             Only use this when those members are gone for good. All agents stop counting them, so a later \
-            key rotation may lock them out.",
+            key rotation may lock out those without an invitation.",
         examples: &[("serf kv accept", "Carry on after losing most of the cluster.")],
         ..Subcommand::PLAIN
     },
