@@ -116,6 +116,12 @@ pub trait Delegate {
         false
     }
 
+    /// Whether this node has heard of peers, but has not merged a full state yet.
+    #[doc(hidden)]
+    fn awaits_first_state(&self) -> bool {
+        false
+    }
+
     /// A message for the target of a probe, which travels in the datagram of the ping.
     fn probe_attachment(&mut self, target: &Identity) -> Option<Vec<u8>> {
         None

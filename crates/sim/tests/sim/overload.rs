@@ -151,6 +151,26 @@ fn dead_site_and_dead_neighbours_leave_under_a_quota() {
 }
 
 #[test]
+fn a_few_joins_are_gossiped_although_the_nodes_are_overloaded() {
+    let mut cluster = Cluster::new(1, 100, Quota { is_shared: false, ..QUARTER });
+    let push_pulls = |sim: &Sim| sim.nodes().map(|node| node.gossip().stats().push_pulls).sum::<u64>();
+    let before = push_pulls(&cluster.sim);
+
+    for at in 100..112 {
+        cluster.sim.add(Sim::lan(at)).unwrap();
+        cluster.sim.join(at, 0);
+        cluster.run(SECOND / 5);
+    }
+    cluster.run(2 * SECOND);
+
+    let sim = &cluster.sim;
+    assert!((0..100).all(|at| (100..112).all(|of| sim.status(at, of) == Status::Alive)));
+    // Both sides count an exchange, so the joins alone make 24. In a surge, the old members would fetch lists too.
+    let count = push_pulls(sim) - before;
+    assert!(count < 60, "{count} push/pulls");
+}
+
+#[test]
 fn nodes_that_stall_together_do_not_suspect_each_other() {
     for seed in 0..5 {
         let mut sim = Sim::converged(seed, 40, &Sim::lan(0), Link::lan()).unwrap();

@@ -6,7 +6,7 @@ use serfdom_proto::serf::state::Write;
 use serfdom_proto::serf::{Command, Config, Node, Readiness, Status};
 use serfdom_proto::swim::State;
 use serfdom_proto::wire::packet::pack_compound;
-use serfdom_proto::wire::swim::{Accusation, Kind, put};
+use serfdom_proto::wire::swim::{Accusation, Alive, Kind, put};
 use serfdom_sim::{Fault, Link, NodeIndex, RawMessage, Sim, Stall};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -108,6 +108,48 @@ fn trickle_of_joins_does_not_prolong_a_surge() {
     sim.run(30 * MS);
 
     assert!((0..NODES).all(|at| sim.status(at, NODES + 39) == Status::Alive));
+}
+
+#[test]
+fn joins_of_a_fifth_of_a_large_cluster_are_gossiped() {
+    let mut sim = Sim::converged(12, 400, &Sim::lan(0), Link::lan()).unwrap();
+    for at in 400..480 {
+        sim.add(Sim::lan(at)).unwrap();
+        sim.join(at, 0);
+        sim.run(MS);
+    }
+
+    sim.run(500 * MS);
+
+    assert!((0..400).all(|at| (400..480).all(|of| sim.status(at, of) == Status::Alive)));
+}
+
+#[test]
+fn node_that_waits_for_a_busy_seed_suspects_no_slow_member() {
+    let mut sim = Sim::converged(13, 2, &Sim::lan(0), Link::lan()).unwrap();
+    (0..2).for_each(|at| sim.stall(at, Stall::Frozen));
+    let waiting = sim.add(Config { awaits_join: true, ..Sim::lan(2) }).unwrap();
+    sim.join(waiting, 0);
+
+    // Gossip brings one member before any full state, so the node cannot see how large its cluster is.
+    let member = sim.gossip_member(1, 1).unwrap().clone();
+    let alive = Alive {
+        incarnation: member.incarnation,
+        node: member.name.as_bytes(),
+        addr: member.addr.host.as_bytes().into(),
+        port: member.addr.port,
+        meta: Some(member.meta[..].into()),
+        vsn: Some(member.versions[..].into()),
+    };
+    let mut bytes = Vec::new();
+    put(&mut bytes, Kind::Alive, |writer| alive.write(writer));
+    sim.inject(waiting, RawMessage { from: sim.addr(0), bytes, stream: false });
+
+    sim.run(20 * SECOND);
+    assert_eq!(sim.gossip_member(waiting, 1).unwrap().state, State::Alive);
+
+    sim.kill(1);
+    assert!(sim.until(60 * SECOND, SECOND, |sim| sim.status(waiting, 1) == Status::Failed));
 }
 
 #[test]

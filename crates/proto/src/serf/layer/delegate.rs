@@ -125,6 +125,10 @@ impl Delegate for Layer {
         mark::has_lineage(&member.meta)
     }
 
+    fn awaits_first_state(&self) -> bool {
+        !self.recovery.first_state().is_merged() && self.members.table().len() > 1
+    }
+
     fn probe_attachment(&mut self, target: &Identity) -> Option<Vec<u8>> {
         self.replica.digests_for_probe(&mut self.cx, self.members.table(), target)
     }

@@ -31,13 +31,16 @@ use crate::wire::msgpack::Reader;
 use crate::wire::swim::Kind;
 use crate::wire::value::messages;
 
-/// A surge begins with this many joins, and one more for each [`MEMBERS_PER_JOIN`] members: full states cost more in
-/// a larger cluster.
+/// A surge begins with this many joins, and one more for each [`MEMBERS_PER_JOIN`] members. Below that, gossip costs a
+/// member less than a push/pull does.
 const JOINS_MIN: usize = 64;
-const MEMBERS_PER_JOIN: usize = 64;
+const MEMBERS_PER_JOIN: usize = 8;
+/// The joins that continue a surge under overload. A starved seed admits few, although many are waiting.
 const OVERLOADED_JOINS_MIN: usize = 2;
-/// Gossip copes with this many joins, but their seeds are busy with full states, and may answer probes late.
+/// Gossip copes with this many joins, and one more for each [`MEMBERS_PER_BUSY_JOIN`] members. But their seeds are busy
+/// with full states, and may answer probes late.
 const BUSY_JOINS_MIN: usize = 16;
+const MEMBERS_PER_BUSY_JOIN: usize = 64;
 /// In this many probe intervals, the joins that begin a surge are forgotten.
 const WINDOW_INTERVALS: u32 = 5;
 /// The recipients of the digests after a withheld join. Random ones alone miss a few members.
@@ -199,12 +202,15 @@ impl Surge {
 
     /// Counts joins, after which the cluster has this many members.
     pub(crate) fn record_joins(&mut self, env: &Env, joins: usize, members: usize) {
-        let joins_min = if env.load.is_overloaded() { OVERLOADED_JOINS_MIN } else { joins_min(members) };
-
         let (was_running, was_busy) = (self.is_running(env.now()), self.busy.is_high(env.now()));
+        let joins_min = match was_running {
+            false => joins_min(members),
+            true if env.load.is_overloaded() => OVERLOADED_JOINS_MIN,
+            true => JOINS_MIN,
+        };
 
         let is_surge = self.joins.add(env, joins, joins_min);
-        let is_busy = self.busy.add(env, joins, BUSY_JOINS_MIN + members / MEMBERS_PER_JOIN);
+        let is_busy = self.busy.add(env, joins, BUSY_JOINS_MIN + members / MEMBERS_PER_BUSY_JOIN);
         self.joins.has_begun = was_running || (is_surge && members > SMALL_CLUSTER);
         if self.joins.has_begun && !was_running {
             self.longest = Longest::default();

@@ -202,7 +202,7 @@ impl Gossip {
         match input {
             Input::Timeout => {
                 self.env.measure_load(self.view.members().known());
-                self.env.review_load(self.surge.keeps_peers_busy(cx.now()));
+                self.review_load(cx);
                 while let Some((due, timer, ())) = self.env.timers.pop_if(|due| due <= cx.now()) {
                     self.handle_timer(cx, due, timer);
                 }
@@ -311,11 +311,10 @@ impl Gossip {
             self.pending.end_broadcast(&mut self.env, id, Outcome::Ok);
         }
 
+        self.review_load(cx);
         let members = self.view.members();
-        let has_many_joins = self.surge.keeps_peers_busy(self.env.now());
-        self.env.review_load(has_many_joins);
         // Between sites, bytes are scarcer than processor time.
-        let is_busy = self.env.load.is_overloaded() || has_many_joins;
+        let is_busy = self.env.load.is_overloaded() || self.surge.keeps_peers_busy(self.env.now());
         self.link.suspend_compression(is_busy && !members.has_remote_sites());
 
         self.prober.schedule(&mut self.env, members);

@@ -28,6 +28,12 @@ impl Gossip {
         }
     }
 
+    /// A node without a full state cannot see a surge, and a surge is the usual reason why its seeds keep it waiting.
+    pub(super) fn review_load(&mut self, cx: &Cx<'_>) {
+        let has_many_joins = self.surge.keeps_peers_busy(self.env.now()) || cx.delegate.awaits_first_state();
+        self.env.review_load(has_many_joins);
+    }
+
     fn compares_lists(&self, cx: &Cx<'_>) -> bool {
         !self.view.has_left() && cx.delegate.reads_list_digests(self.view.local())
     }
