@@ -116,7 +116,7 @@ pub trait Delegate {
         false
     }
 
-    /// Whether this node has heard of peers, but has not merged a full state yet.
+    /// Whether this node is joining and has heard of peers, but has not merged a full state yet.
     #[doc(hidden)]
     fn awaits_first_state(&self) -> bool {
         false

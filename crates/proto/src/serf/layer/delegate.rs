@@ -126,7 +126,8 @@ impl Delegate for Layer {
     }
 
     fn awaits_first_state(&self) -> bool {
-        !self.recovery.first_state().is_merged() && self.members.table().len() > 1
+        let has_peers = self.members.table().len() > 1;
+        self.cx.config().awaits_join && has_peers && !self.recovery.first_state().is_merged()
     }
 
     fn probe_attachment(&mut self, target: &Identity) -> Option<Vec<u8>> {
