@@ -159,6 +159,24 @@ fn member_returns_at_a_new_address_when_the_silent_old_one_has_failed() {
     });
 }
 
+#[test]
+fn node_that_does_not_remember_its_former_address_disputes_its_name_only_until_it_is_accepted() {
+    for seed in 0..SEEDS {
+        let sim = &mut formed(seed, 5);
+        let disputed = |sim: &Sim| sim.node(0).unwrap().gauges().disputed_names;
+        sim.power_off(0);
+        sim.wipe(0);
+        start_at_new_address(sim, 0);
+        sim.join(0, 1);
+        assert!(sim.until(SECOND, STEP / 100, |sim| disputed(sim) == 1), "seed {seed}");
+
+        assert!(sim.until(30 * SECOND, STEP, all_agree), "seed {seed}");
+        sim.run(2 * SECOND);
+
+        assert_eq!(disputed(sim), 0, "seed {seed}");
+    }
+}
+
 /// Lets a second node claim the name of node 0 from another address, until node 1 has noticed. Returns that node.
 fn add_twin(sim: &mut Sim) -> NodeIndex {
     let mut config = Sim::lan(sim.node_count());

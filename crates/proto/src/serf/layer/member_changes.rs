@@ -209,6 +209,12 @@ impl Layer {
         }
     }
 
+    /// Handles the end of the time in which the cluster listed this node's name at another address.
+    pub(crate) fn name_regained(&mut self) {
+        self.disputes.explain_by_move(self.cx.now(), self.cx.name());
+        self.gossip_own_state();
+    }
+
     pub(super) fn name_claimed_twice(&mut self, existing: &swim::Member, other: &Address) {
         self.disputes.record_claim(self.cx.now(), &existing.name, other);
         if self.cx.enforces_roles() {

@@ -780,7 +780,7 @@ impl Node {
         // The state of a duplicate would replace that of the member with its name.
         let is_name_taken = self.gossip.is_name_taken();
         if mem::replace(&mut self.has_withheld_state, is_name_taken) && !is_name_taken {
-            self.layer.gossip_own_state();
+            self.layer.name_regained();
         }
         for change in self.cx_mut().take_state_gossip() {
             if !is_name_taken {
