@@ -31,7 +31,8 @@ pub(crate) struct Load {
     mean_delay: Duration,
     /// When the last overload no longer counts.
     recovered_at: Instant,
-    /// Since when peers are probably busy: this node has been overloaded, or many members are starting.
+    /// Since when peers are probably busy: this node has been overloaded, many members are starting, or its seeds keep
+    /// it waiting.
     strained_since: Option<Instant>,
 }
 

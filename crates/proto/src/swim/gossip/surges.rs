@@ -28,7 +28,8 @@ impl Gossip {
         }
     }
 
-    /// A node without a full state cannot see a surge, and a surge is the usual reason why its seeds keep it waiting.
+    /// Decides whether peers are probably busy. A node that still waits for its first full state assumes so, because
+    /// it cannot see a surge, and a surge is the usual reason for slow seeds.
     pub(super) fn review_load(&mut self, cx: &Cx<'_>) {
         let has_many_joins = self.surge.keeps_peers_busy(self.env.now()) || cx.delegate.awaits_first_state();
         self.env.review_load(has_many_joins);
