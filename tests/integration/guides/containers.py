@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 import time
+import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -56,8 +57,15 @@ class Watcher:
 def instances(agent):
     """The instances of the agent's cluster by ID."""
     url = f"http://{agent.ip}:7374/v1/services"
-    names = [service["name"] for service in json.loads(get(url))]
-    return {it["id"]: it for name in names for it in json.loads(get(f"{url}/{name}"))}
+    found = {}
+    for service in json.loads(get(url)):
+        try:
+            found |= {it["id"]: it for it in json.loads(get(f"{url}/{service['name']}"))}
+        except urllib.error.HTTPError as error:
+            # A service can lose its last instance between the two requests.
+            if error.code != 404:
+                raise
+    return found
 
 
 def await_status(agent, service, status):
@@ -77,10 +85,11 @@ def outlast_ttl(agent):
 
 @contextmanager
 def repeated(step):
-    """Runs the step again and again in a thread."""
+    """Runs the step again and again in a thread, and at least once."""
     done = threading.Event()
 
     def loop():
+        step()
         while not done.wait(0.01):
             step()
 
