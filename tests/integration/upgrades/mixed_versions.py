@@ -10,11 +10,11 @@ import threading
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from functools import cache, partial
+from functools import partial
 from pathlib import Path
 
-from harness import TIMEOUT, run, start, until, write
-from releases import instances, isolate_with_release, succeeds, values
+from harness import TIMEOUT, start, until, write
+from releases import instances, isolate_with_release, succeeds, values, version
 from testbed.agents import Agent, await_members
 from testbed.trust import revoked, roles, verified
 
@@ -123,13 +123,18 @@ class Writer:
             until(f"the confirmed writes at {agent.name}", partial(faults, agent), {"lost": [], "revived": []})
 
 
-@cache
 def is_0_1(program: str) -> bool:
-    return json.loads(run(f"{program} version -format=json"))["version"] == "0.1.0"
+    return version(program) == (0, 1)
 
 
 def keyring(agent):
     return json.loads(agent.read("data/keyring"))
+
+
+def problems(agent: Agent, code: str) -> set[str]:
+    """The members that have this problem."""
+    status = json.loads(agent.attempt("status -format=json").stdout)
+    return {problem["node"] for problem in status["problem_list"] if problem["code"] == code}
 
 
 def includes(document, released):
@@ -278,7 +283,7 @@ def use_weights(owner: Agent, agents: list[Agent]) -> None:
 
 
 def watch_services(client: Client, owner: Agent) -> None:
-    """An older agent has no watches, so the command polls it."""
+    """An agent before 0.3.0 has no watches, so the command polls it."""
     name = f"watched-{client.name}"
     watch = start(name, f"{client.program} services watch {name} -format=json -rpc-addr={client.agent.rpc_address}")
 
@@ -330,6 +335,28 @@ def use_maintenance(client: Client, agents: list[Agent]) -> None:
     until("the agreement of the values", lambda: client.json("status || true")["values"]["agree"])
     assert client.command("once -dry backup") == member.command("once -dry backup")
     print(f"ok: maintenance by {client.name}")
+
+
+def use_reports(client: Client, agents: list[Agent]) -> None:
+    """Since 0.3.0, agents tell each other about their actions and their problems."""
+    sender = client.agent
+    client.command(f"event report-{client.name}")
+
+    def event_senders(agent: Agent) -> set[str | None]:
+        entries = json.loads(agent.command("history -format=json"))["entries"]
+        return {entry.get("sender") for entry in entries if f"report-{client.name}" in entry["reason"]}
+
+    for agent in agents:
+        until(f"the sender of the event at {agent.name}", partial(event_senders, agent), {sender.name})
+
+    for level, exit_code, wanted in [("loud", 1, {sender.name}), ("info", 0, set())]:
+        sender.settings["log_level"] = level
+        sender.write_config()
+        result = sender.attempt("reload", client.program)
+        assert result.returncode == exit_code, result
+        for agent in agents:
+            until(f"the rejected reloads at {agent.name}", partial(problems, agent, "reload-rejected"), wanted)
+    print(f"ok: the actions and problems of {client.name}")
 
 
 def upgrade(agent, program, stop, agents):
@@ -428,7 +455,7 @@ def use_admin_commands(admin_program: str, old: str, new: str, first_number: int
     # A collection only affects writes that are older than the retention.
     time.sleep(1.5)
     sign("trust collect")
-    if admin_program == new:
+    if version(admin_program) >= (0, 3):
         sign("trust role unused")
         sign("trust role unused -delete")
 
@@ -452,6 +479,48 @@ def use_admin_commands(admin_program: str, old: str, new: str, first_number: int
     print(f"ok: the {'new' if admin_program == new else 'old'} program revokes, collects and narrows a role")
 
 
+def return_after_rotation(cluster_program: str, other_program: str, first_number: int) -> None:
+    """Since 0.3.0, members pass on the names of absent ones, and hand the current key to any valid invitation."""
+    settings = {"data_dir": "data"}
+    admin, member = Agent(cluster_program, first_number, settings), Agent(cluster_program, first_number + 1, settings)
+    absent, newcomer = Agent(other_program, first_number + 2, settings), Agent(other_program, first_number + 3, settings)
+    admin_key = f"-admin-key={admin.name}.key"
+
+    admin.settings |= json.loads(admin.command(f"trust init -new {admin.name} {admin_key}"))
+    admin.start()
+    admin.command(f"trust role web {admin_key}")
+    for agent in [member, absent, newcomer]:
+        agent.settings |= json.loads(admin.command(f"invite {agent.name} -role=web {admin_key}"))
+    for agent in [member, absent]:
+        agent.start()
+    await_members([admin, member, absent])
+    until("the verified members", partial(verified, admin), {admin.name, member.name, absent.name})
+
+    admin.command("kv put -copies=3 gone x")
+    absent.stop()
+    until("the failure", lambda: admin.statuses()[absent.name], "failed")
+    admin.command("keys -rotate")
+    admin.command("kv delete -copies=2 gone")
+    admin.command("kv put -copies=2 kept x")
+    assert keyring(admin) != keyring(absent)
+
+    # The newcomer has an invitation with the old key, and has never met the absent member.
+    newcomer.start()
+    until("the absent member at the newcomer", partial(problems, newcomer, "member-down"), {absent.name})
+    absent.start()
+
+    agents = [admin, member, absent, newcomer]
+    await_members(agents)
+    for agent in agents:
+        until(f"the values at {agent.name}", partial(values, agent), {"kept": {"key": "kept", "value": "x"}})
+        until(f"the primary key of {agent.name}", lambda it=agent: keyring(it)[0], keyring(admin)[0])
+
+    for agent in agents:
+        agent.stop()
+    age = "older" if version(cluster_program) < version(other_program) else "newer"
+    print(f"ok: agents fetch the key and the names of absent members from {age} ones")
+
+
 def test(new, old):
     programs = {"old": old, "new": new}
     agents = [Agent(programs[age], number, SETTINGS) for number, age in enumerate(["old", "old", "new", "new"], 1)]
@@ -471,8 +540,11 @@ def test(new, old):
     if not is_0_1(old):
         for client in clients:
             use_maintenance(client, agents)
+    if version(old) >= (0, 3):
+        for client in clients:
+            use_reports(client, agents)
     for client in clients:
-        if client.program == new:
+        if version(client.program) >= (0, 3):
             watch_services(client, agents[-1])
     use_weights(agents[-1], agents)
     use_many_services(agents[-1], agents)
@@ -491,6 +563,9 @@ def test(new, old):
     if not is_0_1(old):
         use_admin_commands(new, old, new, 21)
         use_admin_commands(old, old, new, 31)
+    if version(old) >= (0, 3):
+        return_after_rotation(new, old, 41)
+        return_after_rotation(old, new, 51)
 
 
 if __name__ == "__main__":

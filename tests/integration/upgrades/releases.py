@@ -4,8 +4,9 @@ import json
 import os
 import subprocess
 import sys
+from functools import cache
 
-from harness import get, isolate, until
+from harness import get, isolate, run, until
 from testbed.agents import Agent
 
 # Passes the second argument into the namespaces.
@@ -19,6 +20,13 @@ def isolate_with_release(test):
     if OLD_VARIABLE not in os.environ:
         return f"usage: {sys.argv[0]} NEW OLD"
     return isolate(lambda new: test(new, os.environ[OLD_VARIABLE]), "NEW OLD", ["ip"])
+
+
+@cache
+def version(program: str) -> tuple[int, int]:
+    """The major and the minor version."""
+    major, minor, _ = json.loads(run(f"{program} version -format=json"))["version"].split(".", 2)
+    return int(major), int(minor)
 
 
 def succeeds(agent: Agent, arguments: str) -> bool:

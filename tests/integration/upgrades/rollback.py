@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Takes a cluster back to 0.2.0 and forward again, with no step but replacing the program. See ../README.md."""
+"""Takes a cluster back to 0.2.0 or a later release and forward again, by only replacing the program. See ../README.md."""
 
 import json
 import os
@@ -9,8 +9,15 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from harness import TIMEOUT, run, until
-from releases import await_ready, instances, isolate_with_release, succeeds, values
+from harness import TIMEOUT, get, run, until
+from releases import (
+    await_ready,
+    instances,
+    isolate_with_release,
+    succeeds,
+    values,
+    version,
+)
 from testbed.agents import Agent, await_members
 
 # Above 4 KiB of registrations, changes go to `services.log`, which only a clean stop merges into `services.json`.
@@ -20,7 +27,7 @@ PADDING = "x" * 5000
 class RollbackScenario:
     """Three running agents, a fourth that is absent, and the state that they have confirmed."""
 
-    def __init__(self, program, first_number, has_roles):
+    def __init__(self, program, release, first_number, has_roles):
         numbers = range(first_number, first_number + 4)
         settings = {"data_dir": "data"} | ({"deletion_retention": "1s"} if has_roles else {})
         *self.agents, self.absent = [Agent(program, n, settings | {"http_addr": f"127.0.0.{n}:7374"}) for n in numbers]
@@ -34,6 +41,8 @@ class RollbackScenario:
         self.jobs = {}
         self.changes = 0
         self.revoked = []
+        # 0.2.0 drops the names of absent members, and the actions in the history.
+        self.keeps_roster_and_actions = version(release) >= (0, 3)
         self.guest = Agent(program, numbers.stop, settings | {"http_addr": f"127.0.0.{numbers.stop}:7374"})
 
     def start(self):
@@ -58,6 +67,7 @@ class RollbackScenario:
             self.revoke_guest()
             await_members(everyone)
 
+        self.admin.command("query -timeout=100ms deploy")
         self.agents[-1].command("drain -reason=disk on")
         for agent in self.agents:
             self.register(agent, agent.name, f"-tag={PADDING}")
@@ -133,8 +143,15 @@ class RollbackScenario:
                 assert succeeds(agent, "event other") == (agent is self.admin), f"the rights of {agent.name}"
                 assert json.loads(agent.command("trust list -format=json"))["revoked"] == self.revoked
 
+            if self.keeps_roster_and_actions:
+                absent = set() if self.absent in self.agents else {self.absent.name}
+                until(f"the absent members at {agent.name}", partial(absent_members, agent), absent)
+
             set_aside = run(f"find {agent.name}/data -name '*.*-[0-9]*' -o -name 'dropped-values-*'")
             assert not set_aside, f"{agent.name} has not used its files: {set_aside}"
+
+        if self.keeps_roster_and_actions:
+            until("the query in the history", partial(query_senders, self.admin), [self.admin.name])
 
     def replace(self, agents, program, stop):
         """Without a signal in `stop`, `serf restart` replaces the agents."""
@@ -172,6 +189,16 @@ class RollbackScenario:
         self.verify()
 
 
+def absent_members(agent):
+    problems = json.loads(get(f"http://{agent.settings['http_addr']}/v1/problems"))["problems"]
+    return {problem["node"] for problem in problems if problem["code"] == "member-down"}
+
+
+def query_senders(agent):
+    entries = json.loads(agent.command("history -format=json"))["entries"]
+    return [entry.get("sender") for entry in entries if entry["change"] == "query"]
+
+
 def install(agent, program):
     agent.program = os.path.abspath(f"{agent.name}.serf")
     run(f"ln -sf {program} {agent.program}")
@@ -179,7 +206,7 @@ def install(agent, program):
 
 def back_and_forward(new, old, first_number, stop, has_roles):
     label = f"{stop.name if stop else 'serf restart'}, {'with' if has_roles else 'without'} roles"
-    cluster = RollbackScenario(new, first_number, has_roles)
+    cluster = RollbackScenario(new, old, first_number, has_roles)
     cluster.start()
 
     for program in [old, new]:
