@@ -63,6 +63,7 @@ pub mod command_line {
     pub use serfdom_agent_core::core::data_dir::check_data_dir;
     pub use serfdom_agent_core::core::rendering::check_templates;
     pub use serfdom_config::tokens::token_entry;
+    pub use serfdom_discovery::shell::{shell_argument, shell_word};
     pub use serfdom_support::json::{to_string_line, to_string_pretty};
     #[cfg(target_os = "linux")]
     pub use serfdom_support::platform::init;

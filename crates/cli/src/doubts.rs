@@ -1,13 +1,13 @@
 //! Refuses a command line that parses, but would silently drop a misplaced or repeated flag.
 
-use serfdom_agent::command_line::nearest;
+use serfdom_agent::command_line::{nearest, shell_word};
 use serfdom_client::Text;
 
 use crate::command::Command;
 use crate::commands::query;
 use crate::flags::{Flag, Flags, Kind, flag_name};
 use crate::output::escape_control;
-use crate::suggestion::{Suggestion, shell_word};
+use crate::suggestion::Suggestion;
 
 /// HashiCorp's flags that cannot redirect a change to other machines. Scripts may rely on how they are parsed: after an
 /// argument they are arguments, and the last of several values wins.

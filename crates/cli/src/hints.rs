@@ -1,6 +1,8 @@
 //! Hints for mistakes that the spelling does not explain: the words of other programs, and misplaced arguments. Only a
 //! terminal shows them, because scripts may compare the output.
 
+use serfdom_agent::command_line::shell_word;
+
 use crate::command::Command;
 use crate::commands::COMMANDS;
 use crate::flags::{Flag, Flags, Kind};
@@ -87,9 +89,9 @@ pub(crate) fn for_ignored_arguments(command: &Command, flags: &Flags) -> Option<
     let meant = match (command.flag(&word), command.name) {
         (Some(flag), _) => format!(" Did you mean {}?", as_flag(flag)),
         (None, "members") if !["list", "ls"].contains(&word.as_str()) => {
-            format!(" Did you mean -name={word}?")
+            format!(" Did you mean -name={}?", shell_word(&word))
         }
-        (None, "tags") if word.contains('=') => format!(" Did you mean -set {word}?"),
+        (None, "tags") if word.contains('=') => format!(" Did you mean -set {}?", shell_word(&word)),
         _ => String::new(),
     };
     Some(escape_control(format!("`serf {}` takes no argument, and ignores '{word}'.{meant}", command.name)))

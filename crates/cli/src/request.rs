@@ -1,12 +1,13 @@
 //! Finds out what a command line requests: a command, a help text, or the version.
 
+use serfdom_agent::command_line::shell_word;
 use serfdom_client::Text;
 
 use crate::command::Command;
 use crate::commands::{named, version};
 use crate::flags::DASH_HINT;
 use crate::output::escape_control;
-use crate::suggestion::{Suggestion, shell_word};
+use crate::suggestion::Suggestion;
 use crate::{help, hints, overview};
 
 /// Exit code if the command is missing or unknown.

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use serfdom_agent::command_line::shell_word;
 use serfdom_client::Text;
 
 use crate::command::Command;
 use crate::flags::{Flag, Flags, Kind};
-use crate::output::escape_control;
 
 /// The placeholders of values that must stay out of logs.
 const SECRETS: [&str; 2] = ["TOKEN", "KEY"];
@@ -76,18 +76,4 @@ fn flag_word(flag: Flag, value: &str) -> String {
     // The KEY of a list is that of a tag.
     let is_secret = flag.kind == Kind::Text && SECRETS.contains(&flag.value);
     format!("-{}={}", flag.name, shell_word(if is_secret { flag.value } else { value }))
-}
-
-/// Quotes a word so that a shell passes it on unchanged, and a terminal interprets none of it.
-pub(crate) fn shell_word(word: impl AsRef<[u8]>) -> String {
-    let bytes = word.as_ref();
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_./:=,@%+".contains(byte);
-
-    match str::from_utf8(bytes) {
-        Ok(text) if !text.is_empty() && !text.starts_with('=') && bytes.iter().all(is_plain) => {
-            text.to_owned()
-        }
-        Ok(text) if escape_control(text) == text => format!("'{}'", text.replace('\'', r"'\''")),
-        _ => format!("$'{}'", bytes.escape_ascii()),
-    }
 }

@@ -38,6 +38,7 @@ pub mod node;
 pub mod outages;
 pub mod selector;
 pub mod service;
+pub mod shell;
 pub mod tags;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

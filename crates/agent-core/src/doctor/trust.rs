@@ -5,7 +5,7 @@ use std::time::Duration;
 use serfdom::trust::{TrustError, VerifiedMember};
 use serfdom::{Member, Name, Serf, Status};
 use serfdom_discovery::service::announcement::{AnnouncedState, Problem};
-use serfdom_discovery::service::shell_word;
+use serfdom_discovery::shell::{shell_argument, shell_word};
 use serfdom_support::text::{list, logged_name};
 
 use crate::model::trust::{is_finished, key_fingerprints};
@@ -76,26 +76,37 @@ fn beyond_role(serf: &Serf, verified: VerifiedMember) -> Option<Fault> {
     // In the audit mode, this is what a node that enforces roles would omit.
     for problem in AnnouncedState::new(state, Some(role.clone())).problems().into_values() {
         if let Problem::BeyondRole(service) = problem {
-            flags.push(format!("-service={}", shell_word(&service, "NAME")));
+            flags.push(format!("-service={}", shell_word(&service)));
         }
     }
     flags.sort_unstable();
     flags.dedup();
 
-    let named = flags.iter().take(NAMED_MAX).map(|flag| logged_name(flag.as_bytes()));
-    (!flags.is_empty()).then(|| Fault::BeyondRole { role: role.name().to_owned(), flags: list(named) })
+    (!flags.is_empty()).then(|| Fault::BeyondRole {
+        role: role.name().to_owned(),
+        word: shell_argument(role.name(), "ROLE").to_owned(),
+        flags: list(flags.iter().take(NAMED_MAX)),
+    })
 }
 
 fn flag_for_tag(tag: &str) -> String {
     match tag.split_once('=') {
-        Some((key, name)) if key.eq_ignore_ascii_case("service") => format!("-service={name}"),
-        _ => format!("-tag={tag}"),
+        Some((key, name)) if key.eq_ignore_ascii_case("service") => format!("-service={}", shell_word(name)),
+        _ => format!("-tag={}", shell_word(tag)),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tag_is_quoted_only_if_a_shell_would_interpret_it() {
+        assert_eq!(flag_for_tag("rack=7"), "-tag=rack=7");
+        assert_eq!(flag_for_tag("rack=$(id)"), "-tag='rack=$(id)'");
+        assert_eq!(flag_for_tag("Service=web"), "-service=web");
+        assert_eq!(flag_for_tag("Service=web;id"), "-service='web;id'");
+    }
 
     #[test]
     fn wrong_clock_is_no_reason_to_revoke() {

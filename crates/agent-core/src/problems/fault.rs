@@ -8,7 +8,7 @@ use serfdom_client::remote::problems::{Problem, Severity};
 use serfdom_discovery::definition::owner_name;
 use serfdom_discovery::history::entry::shortened_reason;
 use serfdom_discovery::local::actions::Omission;
-use serfdom_discovery::service::shell_word;
+use serfdom_discovery::shell::shell_argument;
 use serfdom_support::text::{lossy, printable};
 
 const SAME_KEY: &str = "Set the same 'encrypt_key' on both nodes, or compare `serf keys -list`.";
@@ -23,7 +23,8 @@ const ADVERTISE_THERE: &str = "Set -advertise on that node to an address that al
 const RENEW: &str = "Renew it. The agent loads the new files by itself.";
 const UNTIL_NEXT_RUN: &str = "This clears after a successful run, or a reload.";
 
-/// Defines [`Fault`] from rows of `VARIANT: CODE, PROBLEM, REMEDY;`. The texts are format strings.
+/// Defines [`Fault`] from rows of `VARIANT: CODE, PROBLEM, REMEDY;`. The texts are format strings. A field in a
+/// suggested command must come from `serfdom_discovery::shell`.
 macro_rules! faults {
     ($($name:ident $({ $($field:ident: $type:ty),* })?: $code:literal, $problem:literal, $remedy:literal;)*) => {
         /// A fault of a peer, of the path to it, or of the local node. `ago` is in seconds.
@@ -47,7 +48,7 @@ impl Fault {
         let error = text(error);
         match omission {
             Omission::Service(id) => {
-                Self::ServiceNotRestored { id: text(id), word: shell_word(id, "ID").to_owned(), error }
+                Self::ServiceNotRestored { id: text(id), word: shell_argument(id, "ID").to_owned(), error }
             }
             Omission::Checks(id) => Self::ChecksNotRestored { owner: text(&owner_name(id)), error },
             Omission::Tags => Self::TagsNotRestored { error },
@@ -277,9 +278,9 @@ faults! {
         "Start it with a file from `serf invite`. HashiCorp's agents cannot have one.";
     Unverified { reason: String }: "unverified", "A node that enforces roles ignores it: {reason}.",
         "Compare `serf trust list` on both nodes, and read its log.";
-    BeyondRole { role: String, flags: String }: "beyond-role",
+    BeyondRole { role: String, word: String, flags: String }: "beyond-role",
         "It announces tags or services that its role '{role}' does not allow, so a node that enforces roles omits them.",
-        "If they are right, run `serf trust role {role} -add` with {flags}.";
+        "If they are right, run `serf trust role {word} -add` with {flags}.";
     TemplateFailing { file: String, place: String, error: String, remedy: String }: "template-failing",
         "The template for {file} fails{place}: {error}.", "{remedy}";
     TemplateMistake { file: String, place: String, error: String }: "template-mistake",

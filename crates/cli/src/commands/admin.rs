@@ -141,7 +141,7 @@ pub(super) async fn warn_of_retained(agent: &Client) {
     while let Ok(Some(status)) = values::status(agent).await {
         let command = match status.retained_elsewhere.first() {
             _ if status.retained > 0 => "serf trust adopt".to_owned(),
-            Some(member) => format!("serf trust adopt {}", argument(member, "NODE")),
+            Some(member) => format!("serf trust adopt {}", shell_argument(member, "NODE")),
             None => return,
         };
         if tokio::time::Instant::now() >= deadline {

@@ -64,7 +64,8 @@ fn report_futility(node: &Text, members: &[Member]) {
         // A script gets this too: a machine that it should remove keeps its access.
         Some(member) if member.status() == Status::Alive => info::warn(&format!(
             "{quoted} is still running, so it will come back by itself. Stop its agent first, or remove it \
-             for good with `serf keys -rotate -exclude={node}`"
+             for good with `serf keys -rotate -exclude={}`",
+            shell_word(node)
         )),
         Some(_) => {}
         None => {

@@ -83,7 +83,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     if let Some(node) = node.filter(|_| history.current.is_none())
         && absent_members(&agent).await.contains(&node.to_string())
     {
-        let name = argument(&node.to_string(), "NODE").to_owned();
+        let name = shell_argument(&node.to_string(), "NODE").to_owned();
         info::warn(&format!(
             "{name} has not answered since this agent started, and the cluster still counts it as absent. If it is gone \
              for good, run `serf force-leave {name}`"

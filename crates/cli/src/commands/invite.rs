@@ -86,7 +86,8 @@ fn check(status: &Status, names: &str, role: &str) -> Result {
     if !status.roles.contains_key(role) {
         let roles = Vec::from_iter(status.roles.keys().cloned()).join(", ");
         return Err(format!(
-            "There is no role '{role}'. Define it with `serf trust role {role}`, or use one of: {roles}."
+            "There is no role '{role}'. Define it with `serf trust role {}`, or use one of: {roles}.",
+            shell_argument(role, "ROLE")
         )
         .into());
     }

@@ -49,7 +49,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
 /// `serf leave web-2` looks as if it removed that member, but would stop the agent of this node.
 fn wrong_agent(name: &str) -> Failure {
-    let name = argument(name, "NODE");
+    let name = shell_argument(name, "NODE");
     format!(
         "Error: this would stop the agent of this node, not that of {name}. Run `serf leave` on {name}, or \
          `serf force-leave {name}` if it has failed."

@@ -49,7 +49,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use serfdom::text::quote;
-use serfdom_agent::command_line::nearest;
+use serfdom_agent::command_line::{nearest, shell_argument, shell_word};
 use serfdom_agent::config::duration::GoDuration;
 use serfdom_client::message::{EventRecord, Member, MembersFilteredRequest, QueryRequest};
 use serfdom_client::{Client, Error, QueryReply, TIMEOUT, Text, os_error};
@@ -150,13 +150,6 @@ fn first_of(names: &[String], limit: usize) -> String {
 async fn absent_members(agent: &Client) -> Vec<String> {
     let status = serfdom_client::remote::values::status(agent).await;
     status.ok().flatten().map(|status| status.absent).unwrap_or_default()
-}
-
-/// A name for a suggested command line. Other members choose their names, so one that a shell would interpret is
-/// replaced by the placeholder.
-fn argument<'a>(name: &'a str, placeholder: &'a str) -> &'a str {
-    let is_safe = |character: char| character.is_ascii_alphanumeric() || "-_.:".contains(character);
-    if name.is_empty() || name.starts_with('-') || !name.chars().all(is_safe) { placeholder } else { name }
 }
 
 #[cfg(test)]

@@ -180,7 +180,7 @@ async fn confirm(agent: &Client, id: &str) -> Result {
     } else {
         return Ok(());
     };
-    let (names, id) = (escape_control(first_of(members, NAMED_MAX)), argument(id, "NAME"));
+    let (names, id) = (escape_control(first_of(members, NAMED_MAX)), shell_argument(id, "NAME"));
     Err(format!("The invitation is revoked, but these members {reason}: {names}. {remedy}, and then run `serf revoke {id}`.").into())
 }
 
@@ -351,7 +351,7 @@ async fn replace_key(
 }
 
 fn can_still_read(reason: &str, target: &str) -> Failure {
-    let target = argument(target, "NAME");
+    let target = shell_argument(target, "NAME");
     format!("{reason}\nThe machine can still read all gossip, and keeps its rights on any member that the revocation \
         has not reached. Remove the cause, and run `serf revoke {target}`.").into()
 }

@@ -169,7 +169,7 @@ async fn members_part(agent: &Client, colours: bool) -> Result<Part> {
 
     let mut lines = vec![format!("{counts}.")];
     if let Some(first) = down.first() {
-        let (names, first) = (first_of(&down, NAMED_MAX), argument(first, "NODE"));
+        let (names, first) = (first_of(&down, NAMED_MAX), shell_argument(first, "NODE"));
         lines.push(escape_control(format!("Down: {names}. `serf history {first}` shows what has happened.")));
     }
 

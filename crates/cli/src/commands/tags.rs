@@ -31,7 +31,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let (set, delete) = (set.into_iter().collect(), delete.into_iter().map(Text::from).collect());
     let agent = connect(flags).await?;
     if let Some(name) = other_member_in_arguments(&agent, flags).await? {
-        let name = argument(&name, "NODE");
+        let name = shell_argument(&name, "NODE");
         return Err(format!(
             "Error: this would change the tags of this node. Run `serf tags` on {name} instead."
         )

@@ -58,6 +58,7 @@ mod sites;
 mod startup;
 mod status;
 mod stored_formats;
+mod suggestions;
 mod template_targets;
 #[cfg(target_os = "linux")] // Other systems have a `script` with other flags.
 mod terminal;

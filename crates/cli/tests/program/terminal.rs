@@ -275,6 +275,7 @@ fn mistakes_get_a_short_hint_on_a_terminal_only() {
         ("-format=json members", "Flags follow the command: serf members -format=json"),
         ("logs", "Did you mean 'monitor'?"),
         ("tags role=db", "Did you mean -set role=db?"),
+        ("tags 'role=a;b'", "Did you mean -set 'role=a;b'?"),
         ("-node=b drain off", "Flags follow the command: serf drain off -node=b"),
         ("force-leave web1", "Did you mean \"web-1\"?"),
         ("rtt", "Run `serf help rtt`"),

@@ -1,7 +1,7 @@
 //! The list of problems that `serf status`, the doctor, the HTTP API and the metrics show.
 
 use serde::{Deserialize, Serialize};
-use serfdom_discovery::service::shell_word;
+use serfdom_discovery::shell::shell_argument;
 
 use super::call::{CallError, send};
 use super::health::HealthItem;
@@ -100,7 +100,7 @@ impl Problem {
 
     pub fn unavailable(ServiceDocument { name, instances, .. }: &ServiceDocument) -> Self {
         let problem = format!("The service '{name}' has no available instance (0 of {instances}).");
-        let remedy = format!("`serf services {}` shows why each one is out.", shell_word(name, "NAME"));
+        let remedy = format!("`serf services {}` shows why each one is out.", shell_argument(name, "NAME"));
         Self { service: Some(name.clone()), ..Self::new("service-unavailable", problem, remedy) }
     }
 
@@ -113,7 +113,7 @@ impl Problem {
     /// `place` says which member the reason is from, if that is not clear.
     pub fn of_item(item: &HealthItem, place: &str) -> Self {
         let check = item.check.as_deref().unwrap_or_default();
-        let node = shell_word(&item.node, "NODE");
+        let node = shell_argument(&item.node, "NODE");
         let shows = format!("`serf checks {node}` shows its state");
         let repair = format!("Repair what it tests; {shows}.");
 
@@ -132,7 +132,7 @@ impl Problem {
                 format!("Run `serf drain -node={node} off` to put it back."),
             ),
             (Some(service), Some(Drained)) => {
-                let id = shell_word(item.service_id.as_deref().unwrap_or_default(), "ID");
+                let id = shell_argument(item.service_id.as_deref().unwrap_or_default(), "ID");
                 let command = if item.weight_override == Some(0) {
                     format!("serf services weight -node={node} {id} reset")
                 } else {

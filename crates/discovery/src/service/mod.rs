@@ -355,11 +355,6 @@ impl CheckStatus {
     }
 }
 
-/// A name or an ID for a suggested command line, or the placeholder if a shell would interpret it.
-pub fn shell_word<'a>(text: &'a str, placeholder: &'a str) -> &'a str {
-    if is_id(text) { text } else { placeholder }
-}
-
 /// A leading `_` would make the name the label of a protocol.
 fn is_name(text: &str) -> bool {
     let is_alphanumeric = |character: char| character.is_ascii_alphanumeric();

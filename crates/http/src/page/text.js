@@ -15,8 +15,11 @@ export const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? 
 /** @param {number} part @param {number} total */
 export const percent = (part, total) => `${Number((100 * part / total).toPrecision(3))} %`;
 
-/** Quotes an argument for a POSIX shell. @param {string} text */
-export const shellWord = (text) => /^[\w.,:=/@%+-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+/**
+ * Quotes an argument for a shell. zsh expands a leading `=`, and fish reads backslashes between quotes.
+ * @param {string} text
+ */
+export const shellWord = (text) => /^(?!=)[\w.,:=/@%+-]+$/.test(text) ? text : `'${text.replace(/['\\]/g, "'\\$&'")}'`;
 
 /** @param {string} text */
 export const words = (text) => text.split(/\s+/).filter(Boolean);

@@ -11,7 +11,7 @@ use serfdom::{Name, Status};
 use serfdom_client::remote::problems::Problem;
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::local::actions::Omission;
-use serfdom_discovery::service::shell_word;
+use serfdom_discovery::shell::shell_argument;
 use serfdom_support::confirmation::unlisted_absent;
 use serfdom_support::task::unblock;
 use tokio::sync::Mutex;
@@ -79,7 +79,7 @@ impl Core {
         }
         for (service, member) in self.history.lost_services() {
             if named.insert(service.clone()) {
-                let word = shell_word(&service, "NAME").to_owned();
+                let word = shell_argument(&service, "NAME").to_owned();
                 problems.push(self.problem_of(&member, &Fault::ServiceLost { service, word }));
             }
         }
@@ -125,7 +125,7 @@ impl Core {
     }
 }
 
-/// A member chooses its name, so a suggested command has it only if no shell would interpret it.
+/// A member's name in a suggested command.
 fn argument(name: &Name) -> String {
-    shell_word(&name.to_string(), "NAME").to_owned()
+    shell_argument(&name.to_string(), "NAME").to_owned()
 }

@@ -119,10 +119,9 @@ fn welcome(cluster: &Cluster, instances: &[InstanceDocument]) -> String {
 
     // After `cargo run`, the program is not in the search path.
     let program = std::env::args_os().next().unwrap_or_default();
-    let serf = program.to_string_lossy();
-    let export = match cfg!(windows) {
-        true => format!("$env:{ADDRESS_VARIABLE} = '{rpc}'"),
-        false => format!("export {ADDRESS_VARIABLE}={rpc}"),
+    let (export, serf) = match cfg!(windows) {
+        true => (format!("$env:{ADDRESS_VARIABLE} = '{rpc}'"), program.to_string_lossy().into_owned()),
+        false => (format!("export {ADDRESS_VARIABLE}={rpc}"), shell_word(program.as_encoded_bytes())),
     };
     format!(
         "Four agents are running, each playing one machine:

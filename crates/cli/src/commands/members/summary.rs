@@ -1,13 +1,13 @@
 //! The lines below the table on a terminal: the number of members in each state, and the commands to run next.
 
-use serfdom_agent::command_line::VecMap;
+use serfdom_agent::command_line::{VecMap, shell_argument};
 use serfdom_client::message::MembersFilteredRequest;
 use serfdom_client::remote::health::HealthStatus::{self, Drained, Failed, Failing, Passing, Unreachable};
 use serfdom_client::{Client, Error};
 
 use super::listing::Listing;
 use super::state::State;
-use crate::commands::{argument, counted};
+use crate::commands::counted;
 use crate::output::escape_control;
 
 /// From this number of members on, the rows with a problem may have left the screen.
@@ -55,7 +55,7 @@ pub(super) fn next_commands(listing: &Listing) -> Vec<String> {
     let first = |wanted: &[HealthStatus]| {
         listing.states().find(|state| state.health().is_some_and(|it| wanted.contains(&it)))
     };
-    let name = |state: &State<'_>| argument(&state.member.name.to_string(), "NODE").to_owned();
+    let name = |state: &State<'_>| shell_argument(&state.member.name.to_string(), "NODE").to_owned();
 
     let mut lines = Vec::new();
     if let Some(name) = first(&[Failed, Unreachable]).as_ref().map(name) {
@@ -80,7 +80,7 @@ pub(super) fn next_commands(listing: &Listing) -> Vec<String> {
             true => (String::new(), format!(" on {}", name(&state))),
             false => (format!(" -node={}", name(&state)), String::new()),
         };
-        let command = match service.map(|id| argument(id, "ID")) {
+        let command = match service.map(|id| shell_argument(id, "ID")) {
             Some(id) if has_zero_weight => format!("serf services weight{node} {id} reset"),
             Some(id) => format!("serf drain{node} -service={id} off"),
             None => format!("serf drain{node} off"),

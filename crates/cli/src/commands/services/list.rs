@@ -26,7 +26,7 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
         if let Some(service) = incomplete.min_by_key(|service| service.available).filter(|_| !out.is_json) {
             note(&format!(
                 "`serf services {}` shows why instances are missing.",
-                argument(&service.name, "NAME")
+                shell_argument(&service.name, "NAME")
             ));
         }
         return Ok(());

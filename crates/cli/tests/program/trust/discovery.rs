@@ -10,10 +10,26 @@ use crate::harness::dns;
 use crate::harness::host::free_address;
 use crate::harness::http::get;
 use crate::harness::wait::until;
+use crate::suggestions::paste;
 
 fn resolves(server: &str, name: &str) -> bool {
     let response = dns::ask(server.parse().expect("an address"), &dns::query(name, dns::A, &[]));
     dns::outcome(&response).1 > 0
+}
+
+#[test]
+fn advice_for_a_role_passes_the_tag_on() {
+    // It's longer than a name in the log, so shortening it would cut off its closing quote.
+    let rack = format!("$(echo x){}", "y".repeat(150));
+    let ops = new_cluster(json!({}));
+    let _web = web_member(&ops, "web-1", json!({"tags": {"rack": rack}}));
+
+    let flags = until("the doctor gives its advice", || {
+        let text = printed(&run(&ops, "doctor"));
+        let (_, rest) = text.split_once("`serf trust role web -add` with ")?;
+        Some(rest.lines().next()?.strip_suffix('.')?.to_owned())
+    });
+    assert_eq!(paste("sh", &format!("serf {flags}")), format!("[-tag=rack={rack}]"));
 }
 
 #[test]

@@ -33,7 +33,8 @@ use crate::check::Outcome;
 use crate::check::service::{Origin, ServiceCheck, public_reason};
 use crate::definition::admission::{AdmissionError, check_names};
 use crate::definition::{Definition, Formats, NODE_ID, Source, owner_name};
-use crate::service::{CheckResult, Service, shell_word};
+use crate::service::{CheckResult, Service};
+use crate::shell::shell_argument;
 
 /// The services, and the rules for their changes. It logs each change.
 pub struct Services {
@@ -290,7 +291,7 @@ impl Services {
                 self.checks.change(id, |checks| entry.restore(checks, service));
                 self.list_checks(id);
                 if service.is_drained {
-                    let word = shell_word(id, "ID");
+                    let word = shell_argument(id, "ID");
                     log::info!(target: "agent", "restored the drain of service '{id}'; `serf drain -service={word} off` ends it");
                 }
                 if let Some(weight) = service.weight {
@@ -475,7 +476,7 @@ impl Services {
 }
 
 fn log_kept_weight(id: &str, weight: u16) {
-    let word = shell_word(id, "ID");
+    let word = shell_argument(id, "ID");
     log::info!(target: "agent", "service '{id}' keeps the weight {weight}; `serf services weight {word} \
         reset` restores the weight from its definition");
 }

@@ -22,9 +22,10 @@ use serfdom_discovery::local::handover::HandedLocal;
 use serfdom_discovery::local::replies::{Changed, ServiceResult};
 use serfdom_discovery::local::services::{Report, Services};
 use serfdom_discovery::local::state::{Local, Reload, TagChange};
+use serfdom_discovery::service::Service;
 use serfdom_discovery::service::announcement::Announcement;
 use serfdom_discovery::service::placement::Layout;
-use serfdom_discovery::service::{Service, shell_word};
+use serfdom_discovery::shell::shell_argument;
 use serfdom_proto::swim::Instant;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
@@ -241,7 +242,7 @@ impl LocalNode {
         if is_drained || self.service(id).is_none_or(|service| service.listed_weight() > 0) {
             return Ok(warning);
         }
-        let word = shell_word(id, "ID");
+        let word = shell_argument(id, "ID");
         let other = warning.map(|warning| format!("; {warning}")).unwrap_or_default();
         Ok(Some(format!(
             "the service stays out of rotation, because its weight is 0: run `serf services weight {word} \

@@ -45,7 +45,7 @@ impl Assignments<'_> {
             Self::Percents(percents) => split::plan(percents, pool),
         };
         steps.map_err(|problem| {
-            let name = argument(name, "NAME");
+            let name = shell_argument(name, "NAME");
             format!("{NOT_CHANGED}: {problem}; `serf services {name}` lists the members and the tags").into()
         })
     }

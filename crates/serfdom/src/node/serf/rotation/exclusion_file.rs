@@ -9,7 +9,8 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use serfdom_proto::text::{logged_name, printable};
+use serfdom_discovery::shell::shell_word;
+use serfdom_proto::text::printable;
 
 use crate::error_text::errno;
 use crate::runtime::{Runtime, unblock};
@@ -33,7 +34,7 @@ pub struct Exclusion {
 impl Exclusion {
     /// The flags of `serf keys -rotate` that repeat it.
     pub fn flags(&self) -> String {
-        let flags = self.excluded.iter().map(|name| format!("-exclude={}", logged_name(name.as_bytes())));
+        let flags = self.excluded.iter().map(|name| format!("-exclude={}", shell_word(name)));
         Vec::from_iter(flags).join(" ")
     }
 }
