@@ -51,9 +51,6 @@ const DEPLOY_FLAGS: [&str; 4] = ["at-a-time", "results", "service", "where"];
 /// The flags that keep a query from reaching all members at once. People expect them of an event too.
 const SELECTORS: [&str; 5] = ["node", "where", "tag", "service", "at-a-time"];
 
-/// Scripts pass these to their handlers, as in `serf event deploy --tag=v2`, so with two dashes they only get a note.
-const HANDLER_OPTIONS: [&str; 3] = ["name", "service", "tag"];
-
 /// Returns the notes about flags that are dropped as in HashiCorp's Serf, or the reason to refuse the line.
 pub(crate) fn check(command: &Command, words: &[Text], flags: &Flags) -> Result<Vec<String>, String> {
     check_values(command, flags)?;
@@ -64,10 +61,8 @@ pub(crate) fn check(command: &Command, words: &[Text], flags: &Flags) -> Result<
     notes.extend(command.flags().filter_map(|flag| comma_note(flag, flags)));
     if let Some(word) = flags.flag_after_arguments().filter(|_| command.connects) {
         notes.push(format!("{word} follows an argument, so it is not parsed as a flag; put flags first."));
-    } else if command.flag("payload-file").is_some() {
-        let mut names = flags.split_arguments().0.iter().filter_map(flag_name);
-        let option = names.find(|name| HANDLER_OPTIONS.contains(&name.as_str()));
-        notes.extend(option.map(|name| format!("--{name} is sent as the payload, and selects no members.")));
+    } else {
+        notes.extend(slips(command, flags).first().map(Slip::note));
     }
     Ok(notes)
 }
@@ -142,9 +137,7 @@ fn check_arguments(command: &Command, words: &[Text], flags: &Flags) -> Result<(
         format!(
             "Error: -{name} follows an argument, so it would not count as a flag. Nothing was changed.\n{remedy}"
         )
-    } else if let Some(slip) =
-        arguments.iter().find_map(|word| Slip::of(command, word)).filter(|_| has_payload)
-    {
+    } else if let Some(slip) = slips(command, flags).iter().find(|slip| slip.is_refused) {
         slip.message(command, words)
     } else {
         return Ok(());
@@ -156,12 +149,21 @@ fn check_arguments(command: &Command, words: &[Text], flags: &Flags) -> Result<(
     Err(message)
 }
 
+fn slips<'a>(command: &Command, flags: &'a Flags) -> Vec<Slip<'a>> {
+    if command.flag("payload-file").is_none() {
+        return Vec::new();
+    }
+    flags.split_arguments().0.iter().filter_map(|word| Slip::of(command, word)).collect()
+}
+
 /// An argument of an event or a query that resembles a flag which would hold it back.
 struct Slip<'a> {
     word: &'a Text,
     meant: &'static str,
     /// With its `=`. It is empty if the word has none.
     value: String,
+    /// Otherwise it's sent, with a note.
+    is_refused: bool,
 }
 
 impl<'a> Slip<'a> {
@@ -169,23 +171,38 @@ impl<'a> Slip<'a> {
         let text = word.to_string();
         let (name, value) = text.split_at(text.find('=').unwrap_or(text.len()));
 
-        let has_two_dashes = name.starts_with("--");
+        let has_one_dash = !name.starts_with("--");
         let name = name.strip_prefix("--").or_else(|| name.strip_prefix('-'))?;
+        let initial = name.get(..1)?.to_ascii_lowercase();
+        let typed = letters(if name.eq_ignore_ascii_case("dry") { "dry-run" } else { name });
 
         // A slip keeps the first letter: `-mode` is no `-node`.
         let strict = command.flags().map(|flag| flag.name).filter(|own| !is_lenient(command, own));
-        let similar =
-            strict.chain(SELECTORS).filter(|own| own.get(..1).is_some_and(|it| name.starts_with(it)));
-        let meant = if name == "name" { "node" } else { nearest(name, similar)? };
+        let similar = Vec::from_iter(strict.chain(SELECTORS).filter(|own| own.starts_with(&initial)));
+        let named = similar.iter().copied().find(|own| letters(own) == typed);
+        let meant = if typed == "name" { "node" } else { named.or_else(|| nearest(name, similar))? };
 
-        if has_two_dashes && (HANDLER_OPTIONS.contains(&name) || HANDLER_OPTIONS.contains(&meant)) {
-            return None;
+        // Scripts pass options to their handlers, as in `serf event deploy --note=hotfix`. So a word that is only
+        // similar is refused only if it's written like the command's own flags: with one dash, and a small letter.
+        let is_own = command.flag(meant).is_some();
+        let is_refused = match named {
+            Some(_) => is_own || has_one_dash,
+            None => is_own && has_one_dash && name.starts_with(char::is_lowercase),
+        };
+        Some(Self { word, meant, value: value.to_owned(), is_refused })
+    }
+
+    fn note(&self) -> String {
+        let word = self.word.to_string();
+        let option = word.strip_suffix(self.value.as_str()).unwrap_or(&word);
+        match SELECTORS.contains(&self.meant) {
+            true => format!("{option} is sent as the payload, and selects no members."),
+            false => format!("{option} is sent as the payload, and doesn't count as -{}.", self.meant),
         }
-        Some(Self { word, meant, value: value.to_owned() })
     }
 
     fn message(&self, command: &Command, words: &[Text]) -> String {
-        let Self { word, meant, value } = self;
+        let Self { word, meant, value, .. } = self;
         let (advice, owner) = match command.flag(meant) {
             Some(_) => (format!("Did you mean -{meant}?"), command),
             None => (
@@ -204,6 +221,11 @@ impl<'a> Slip<'a> {
             shell_word(word)
         )
     }
+}
+
+/// A flag's name without the differences between `dry-run`, `dry_run` and `DryRun`.
+fn letters(name: &str) -> String {
+    name.replace(['-', '_'], "").to_ascii_lowercase()
 }
 
 fn check_repeats(command: &Command, flags: &Flags) -> Result<Vec<String>, String> {
@@ -256,7 +278,7 @@ fn repeated_key<'a>(pairs: &[&'a str]) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::COMMANDS;
+    use crate::commands::{COMMANDS, named};
 
     /// The flags that choose machines, services or files.
     const TARGETS: [&str; 9] =
@@ -264,6 +286,10 @@ mod tests {
 
     fn every_flag() -> impl Iterator<Item = (&'static Command, Flag)> {
         COMMANDS.iter().flat_map(|&command| command.flags().map(move |flag| (command, flag)))
+    }
+
+    fn event() -> &'static Command {
+        named("event").expect("the command exists")
     }
 
     /// The flag with two different values, each as an error would print it.
@@ -340,6 +366,38 @@ mod tests {
                 }
             }
             assert_eq!(read(command, &format!("{second} {second}")).1, Ok(Vec::new()), "{case}");
+        }
+    }
+
+    #[test]
+    fn payload_that_names_a_flag_is_refused_in_any_case() {
+        for (command, payloads) in [
+            (&query::COMMAND, "-Node=a --NODE=a -Where=k=1 -AtATime=1 --dry_run -Dry -nodes=a -name=a"),
+            (event(), "-Dry-run --Dry-Run -DRY -dryrun --dryrun -dry-rn -node=a -Node=a"),
+        ] {
+            for payload in payloads.split(' ') {
+                let error = read(command, &format!("x {payload}")).1.expect_err(payload);
+                assert!(error.contains("looks like a flag"), "{error}");
+                assert_eq!(read(command, &format!("x -- {payload}")).1, Ok(Vec::new()));
+            }
+        }
+    }
+
+    #[test]
+    fn option_for_a_handler_is_sent_with_a_note_if_it_resembles_a_flag() {
+        for (command, payloads) in [
+            (&query::COMMAND, "--note=hotfix --nodes=3 --name=a -Note=a -Name=a --reboots=2"),
+            (event(), "--note=hotfix --nodes=3 -note=hotfix -nodes=3 --node=a --tag=v2 --Service=a"),
+        ] {
+            for payload in payloads.split(' ') {
+                let notes = read(command, &format!("x {payload}")).1.expect(payload);
+                let (option, _) = payload.split_once('=').expect("a value");
+                assert_eq!(notes.len(), 1, "{payload}");
+                assert!(notes[0].starts_with(&format!("{option} is sent as the payload")), "{notes:?}");
+            }
+            for payload in ["-Mode=fast", "-Dnode=a", "--force", "Node=a", "-"] {
+                assert_eq!(read(command, &format!("x {payload}")).1, Ok(Vec::new()), "{payload}");
+            }
         }
     }
 
