@@ -1,4 +1,4 @@
-//! Refuses a command line that parses, but would silently drop a misplaced or repeated flag.
+//! Refuses a command line that parses, but would silently drop a misplaced flag. A repeated flag gets a note.
 
 use serfdom_agent::command_line::{nearest, shell_word};
 use serfdom_client::Text;
@@ -10,7 +10,7 @@ use crate::output::escape_control;
 use crate::suggestion::Suggestion;
 
 /// HashiCorp's flags that cannot redirect a change to other machines. Scripts may rely on how they are parsed: after an
-/// argument they are arguments, and the last of several values wins.
+/// argument they are arguments.
 const LENIENT: [(&str, &[&str]); 10] = [
     ("event", &["coalesce", "format"]),
     ("info", &["format", "rpc-addr", "rpc-auth"]),
@@ -24,7 +24,7 @@ const LENIENT: [(&str, &[&str]); 10] = [
     ("tags", &["set", "delete"]),
 ];
 
-/// The text flags that say how to work, not what to work on. A wrapper script sets them, and its caller overrides them.
+/// The text flags that say how to work, not what to work on. Overriding one needs no note.
 const SETTINGS: [&str; 15] = [
     "admin-key",
     "bind",
@@ -57,7 +57,7 @@ pub(crate) fn check(command: &Command, words: &[Text], flags: &Flags) -> Result<
     check_dashes(flags)?;
     check_arguments(command, words, flags)?;
 
-    let mut notes = check_repeats(command, flags)?;
+    let mut notes = repeat_notes(command, flags);
     notes.extend(command.flags().filter_map(|flag| comma_note(flag, flags)));
     if let Some(word) = flags.flag_after_arguments().filter(|_| command.connects) {
         notes.push(format!("{word} follows an argument, so it is not parsed as a flag; put flags first."));
@@ -228,7 +228,8 @@ fn letters(name: &str) -> String {
     name.replace(['-', '_'], "").to_ascii_lowercase()
 }
 
-fn check_repeats(command: &Command, flags: &Flags) -> Result<Vec<String>, String> {
+/// The last value of a flag wins, so that the caller of a wrapper script can override its defaults.
+fn repeat_notes(command: &Command, flags: &Flags) -> Vec<String> {
     let given = flags.all_given();
     let mut notes = Vec::new();
 
@@ -242,32 +243,15 @@ fn check_repeats(command: &Command, flags: &Flags) -> Result<Vec<String>, String
         }
 
         if flag.value == "KEY=REGEXP" {
-            if let Some(key) = repeated_key(&values).map(shell_word).filter(|_| is_deploy(command, flags)) {
-                return Err(format!(
-                    "Error: -{name} has two values for {key}. Nothing was changed. Write -{name} {key}='A|B'."
-                ));
-            }
             notes.extend(repeated_key(&values).map(shell_word).map(|key| {
                 format!("only the last -{name} for {key} counts. To match either value, write -{name} {key}='A|B'.")
             }));
         }
-        if values.len() < 2 || is_setting(command, flag) {
-            continue;
-        }
-        if is_lenient(command, name) {
+        if values.len() > 1 && !is_setting(command, flag) {
             notes.push(format!("-{name} is repeated, and only its last value counts."));
-            continue;
         }
-
-        let others = Suggestion::of(command, flags).without(name);
-        let lines = Vec::from_iter(values.iter().map(|value| others.clone().with(name, value).to_string()));
-        return Err(format!(
-            "Error: -{name} takes one value, but has {}. Nothing was changed.\nRun the line that you meant:\n    {}",
-            values.len(),
-            lines.join("\n    ")
-        ));
     }
-    Ok(notes)
+    notes
 }
 
 fn repeated_key<'a>(pairs: &[&'a str]) -> Option<&'a str> {
@@ -344,26 +328,23 @@ mod tests {
     }
 
     #[test]
-    fn every_repeated_flag_adds_up_overrides_a_setting_or_is_refused() {
+    fn every_repeated_flag_adds_up_or_has_its_last_value() {
         for (command, flag) in every_flag() {
             let [first, second] = samples(flag);
             let case = format!("serf {} {first} {second}", command.name);
             let alone = |word: &str| read(command, word).0.given(flag.name);
 
-            match read(command, &format!("{first} {second}")) {
-                (flags, Ok(_)) if flag.kind == Kind::List => {
-                    assert_eq!(flags.list(&[flag.name]), ["1", "2"], "{case}")
-                }
-                (flags, Ok(notes)) => {
-                    assert_eq!(flags.given(flag.name), alone(&second), "{case}");
-                    assert_eq!(notes.is_empty(), is_setting(command, flag), "{case}");
-                    assert!(command.name == "agent" || !TARGETS.contains(&flag.name), "{case}");
-                }
-                (_, Err(error)) => {
-                    let offered =
-                        Vec::from_iter(corrections(command, &error).iter().map(|it| it.given(flag.name)));
-                    assert_eq!(offered, [alone(&first), alone(&second)], "{error}");
-                }
+            let (flags, verdict) = read(command, &format!("{first} {second}"));
+            let notes = verdict.expect(&case);
+            if flag.kind == Kind::List {
+                assert_eq!(flags.list(&[flag.name]), ["1", "2"], "{case}");
+            } else {
+                assert_eq!(flags.given(flag.name), alone(&second), "{case}");
+                assert_eq!(notes.is_empty(), is_setting(command, flag), "{case}");
+                assert!(
+                    command.name == "agent" || !TARGETS.contains(&flag.name) || notes.len() == 1,
+                    "{case}"
+                );
             }
             assert_eq!(read(command, &format!("{second} {second}")).1, Ok(Vec::new()), "{case}");
         }

@@ -12,7 +12,6 @@ use crate::flags::{Flag, Flags, Kind};
 const SECRETS: [&str; 2] = ["TOKEN", "KEY"];
 
 /// A copy of a command line to edit and print.
-#[derive(Clone)]
 pub(crate) struct Suggestion<'a> {
     command: &'a Command,
     flags: Vec<(Flag, String)>,
@@ -29,11 +28,6 @@ impl<'a> Suggestion<'a> {
 
     pub(crate) fn with(mut self, name: &str, value: &str) -> Self {
         self.flags.extend(self.command.flag(name).map(|flag| (flag, value.to_owned())));
-        self
-    }
-
-    pub(crate) fn without(mut self, name: &str) -> Self {
-        self.flags.retain(|(flag, _)| flag.name != name);
         self
     }
 

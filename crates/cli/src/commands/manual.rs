@@ -169,8 +169,8 @@ Common to all commands:
   `checks`, `doctor`, `drain`, `history`, `invite`, `kv`, `once`, `reload`, `render`, `revoke`, `services`, `token` and `trust` also take flags after arguments.
 - **A misplaced flag** is refused, and the error shows the corrected line. If a payload looks like a flag, put `--` in
   front of it. [Some of HashiCorp's flags](hashicorp-serf.md#misplaced-and-repeated-flags) only get a note.
-- **A repeated flag** adds to its list if it is marked as repeatable. For a setting such as `-rpc-addr`, `-format` or
-  `-timeout`, the last value wins. Two different values for one target, such as `-service` or `-file`, are refused.
+- **A repeated flag** adds to its list if it is marked as repeatable. Otherwise the last value wins, so you can override
+  a wrapper script's defaults. You get a note, except for a setting such as `-rpc-addr`, `-format` or `-timeout`.
 - **`-node`, `-where` and `-service` select members** in `members`, `query` and `restart`. A member must have one of the
   names, all of the tags, and the service. `drain` and `services weight` take `-node` and `-where` in the same way.
 - **`-dry-run`**, or `-dry`, shows what a command would do and changes nothing. It goes by what the agent knows, so a member

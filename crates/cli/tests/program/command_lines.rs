@@ -72,7 +72,6 @@ fn doubtful_line_is_corrected_before_an_agent_is_contacted() {
         ("query reboot -Node=a", "serf query -node=a reboot\n"),
         ("event k -Dry-run", "serf event -dry-run k\n"),
         ("event l -dryrun", "serf event -dry-run l\n"),
-        ("query -service=a -service=b x", "serf query -service=a x\n    serf query -service=b x\n"),
         ("event reboot -node=web-1", "An event reaches every member"),
         ("event x -rpc-addr=127.0.0.2:0", "serf event -rpc-addr=127.0.0.2:0 x\n"),
         ("leave now -rpc-addr=127.0.0.2:0", "serf leave -rpc-addr=127.0.0.2:0 now\n"),
@@ -81,14 +80,10 @@ fn doubtful_line_is_corrected_before_an_agent_is_contacted() {
         ("drain a b off", "serf drain off -node=a -node=b\n"),
         ("query reboot –dry-run", "Write -dry-run."),
         ("query reboot -ndoe=a", "Did you mean -node?"),
-        ("query -at-a-time=1 -tag rack=1 -tag rack=2 reboot", "two values for rack"),
         ("drain -node=a of", "off`.\n\n"),
         ("drain -reason new disk -node=a", "in quotes"),
         ("restart cluster", "serf restart -cluster\n"),
         ("restart a b", "serf restart -node=a -node=b\n"),
-        ("reload -pid=0 -pid=-1", "serf reload -pid=0\n    serf reload -pid=-1\n"),
-        ("kv put -file=a -file=b -- -k", "serf kv put -file=a -- -k\n"),
-        ("services register -name=a -port=1 -port=2", "serf services register -name=a -port=2\n"),
     ] {
         let (code, text) = shell(NO_AGENT, line);
         assert!(code == Some(1) && text.contains(wanted) && !text.contains("connecting"), "{line}: {text}");
@@ -105,6 +100,7 @@ fn overrides_and_payloads_with_a_dash_keep_working() {
         (overridden.as_str(), "\"members\""),
         ("members -name=b -name=a", "alive"),
         ("members -tag x=1 -tag x=2", "only the last -tag for x counts"),
+        ("services register -name=job -port=1 -port=2 -ttl=1m -ttl=1h", "-ttl is repeated"),
         ("event x -coalesce=false", "Coalescing enabled: true"),
         ("event x --tag=v2", "dispatched"),
         ("event x --note=hotfix", "dispatched"),
