@@ -104,7 +104,9 @@ def signing_commands(ops: Agent) -> Iterator[str]:
     with invited(program, "db", "db.invitation", {}) as db:
         await_signed_write(db, ops)
         yield "a new invitation from the released admin key: joins and writes"
-        yield from printed("serf trust collect", ops.run("trust", "collect", "-format=json"), with_values=False)
+        collection = printed("serf trust collect", ops.run("trust", "collect", "-format=json"), with_values=False)
+        # Whether it signs any key depends on the age of the stored values.
+        yield from (fact for fact in collection if ".keys[]" not in fact)
         yield from command(ops, "revoke -format=json -keep-key web")
 
     variables = {"SERF_ADMIN_KEY_FILE": "new.key"}

@@ -21,6 +21,7 @@ RELEASES = {
     "48e933f": "c3c305ad1b9b45479346b9c11a3caf72bfe716bff90245a6704e959fba177faa",
     "f899fae4": "b77b5c079cc4726ae66f447cd11e76000c47ac942a5f160aa489a351b8b7574a",
     "f5379f16": "53b28a6f1b2eb3d73a5961619614f4caa0f70fb81a15450e66f37c187c5c7c07",
+    "1988e8c3": "20d1fd5ef3f7a5baf2ced6e8673ed2e8b2be81bfe5267405db66d15c6afaf5f4",
 }
 
 
@@ -37,6 +38,9 @@ def observe_program(path: Path, baseline: Sections | None) -> Sections:
     import discovery
     import flags
     import operations
+    import problems
+    import recovery
+    import selection
     import settings
     import stored
     from program import Program
@@ -50,6 +54,10 @@ def observe_program(path: Path, baseline: Sections | None) -> Sections:
         lambda program: {"stored cluster": set(stored.observe_cluster(program, HERE / "f5379f16/stored"))},
         operations.observe,
         lambda program: access.observe(program, HERE / "f5379f16/issued"),
+        selection.observe,
+        lambda program: problems.observe(program, HERE / "f5379f16/files"),
+        lambda program: {"stored cluster with roles": set(recovery.observe_restart(program, HERE / "1988e8c3/stored"))},
+        lambda program: {"backup": set(recovery.observe_rebuild(program, HERE / "1988e8c3/backup"))},
     ]
     sections: Sections = {}
     for scenario in scenarios:

@@ -34,6 +34,18 @@ def prometheus(page: str) -> Iterator[str]:
             yield f"metric {name}: has a series with {', '.join(fixed)}"
 
 
+def prometheus_of(page: str, prefix: str) -> Iterator[str]:
+    """The types and the labels of some metrics, for a page whose series differ between runs."""
+    return (fact for fact in prometheus(page) if fact.startswith(f"metric {prefix}") and "has a series" not in fact)
+
+
+def series(page: str, name: str, label: str = "") -> Iterator[str]:
+    """The value of each series of a metric. `label` selects some of them, as in `code="member-down"`."""
+    for text, value in re.findall(rf"(?m)^{name}(?:\{{(.*)\}})? (\S+)$", page):
+        if label in text:
+            yield f"metric {name}: is {value} for [{', '.join(sorted(text.split(',')))}]"
+
+
 def statsd(lines: str) -> Iterator[str]:
     for name, type_ in re.findall(r"(?m)^(.+):[\d.]+\|(\w+)$", lines):
         if name.removeprefix("serf-agent.") not in RARE_STATSD_NAMES:

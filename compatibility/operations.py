@@ -71,7 +71,7 @@ def observe(program: Program) -> Sections:
 
 
 def await_shop(web: Agent, field: str, wanted: list[Any]) -> None:
-    """Waits until the instances on db and on web have these values."""
+    """Waits until the instances have these values, in the order of their members."""
 
     def is_shown() -> bool:
         found = json.loads(get(web, "/v1/services/shop"))
@@ -130,8 +130,9 @@ def status(web: Agent) -> Iterator[str]:
         return document["healthy"] and document["values"]["agree"] and document
 
     document = until("the cluster is healthy", healthy_status)
-    # The findings depend on the machine.
+    # The findings and the warnings depend on the machine.
     document["doctor"]["findings"].clear()
+    document["problem_list"].clear()
     yield from fields("serf status", document)
 
     until("the cluster has its ID", lambda: json.loads(web.run("kv", "status", "-format=json").stdout)["cluster"])

@@ -10,7 +10,7 @@ from typing import Any
 from program import Program
 
 KEY = "MDEyMzQ1Njc4OWFiY2RlZg=="
-ADDED_KEYS = ["added-keys.json", "added-keys-0.2.0.json"]
+ADDED_KEYS = ["added-keys.json", "added-keys-0.2.0.json", "added-keys-0.3.0.json"]
 # Each command line has its own run. `-syslog` stays off, because the check would open the socket of this machine.
 FLAGS = [
     "-bind=127.0.0.1:1001 -iface=lo -advertise=192.0.2.1:1002 -discover=east -mdns-iface=lo -mdns-disable-ipv4",
@@ -22,6 +22,7 @@ FLAGS = [
     "-disable-compression -broadcast-timeout=9s",
     "-data-dir=data -consul-addr=127.0.0.1:1008 -consul-config-dir=consul.d -consul-datacenter=east",
     "-site=ams -zone=ams-1 -site-failover=fra -site-failover=lon -local-minimum=2",
+    "-disable-remote-maintenance",
     "-config-file=directory/a.json",
     "-config-dir=directory",
 ]
@@ -42,6 +43,9 @@ def observe(program: Program, fixtures: list[Path]) -> Iterator[str]:
     for name in ["every-key.json", "lowest-values.json", "highest-values.json", "stored-files.json", *ADDED_KEYS]:
         for key, value, _ in listed(program, f"-config-file={name}"):
             yield f"key {key}: accepts {value}"
+
+    for key, value, _ in listed(program, "-config-file=comments.json"):
+        yield f"file with comments: sets {key} to {value}"
 
     files = [json.loads((program.directory / name).read_text()) for name in ["every-key.json", *ADDED_KEYS]]
     for keys in files:
