@@ -261,7 +261,7 @@ def firewall_blocks_tcp(cluster, writer, reader):
 def agent_starts_without_its_seed(cluster, seed, node):
     node.stop()
     node.drop([seed])
-    node.start()
+    node.start(can_join=False)
     cluster.fires("SerfValuesBehind", instance=node.name)
     assert not query(f'{{__name__=~"serf_.*(digest|instances)",instance="{node.name}"}}')
 
@@ -296,8 +296,7 @@ def reload_is_rejected(cluster, node):
     node.process.send_signal(signal.SIGHUP)
     cluster.fires("SerfAgentProblem", member=node.name, code="reload-rejected")
 
-    node.write_config()
-    node.command("reload")
+    assert node.reload().returncode == 0
     cluster.ends("SerfAgentProblem")
 
 

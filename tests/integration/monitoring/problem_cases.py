@@ -38,16 +38,12 @@ class Victim(Agent):
     def serves_its_file(self):
         return ssl.get_server_certificate((self.ip, 7374)) == self.read("cert.pem")
 
-    def reload(self):
-        self.write_config()
-        return self.attempt("reload")
-
     def restart(self):
         self.stop(signal.SIGINT)
         self.start()
 
     @contextmanager
-    def configured(self, apply=reload, **settings):
+    def configured(self, apply=Agent.reload, **settings):
         before = self.settings
         self.settings = before | settings
         yield apply(self)

@@ -9,6 +9,8 @@ from harness import TIMEOUT, run, start, statuses, until, write
 
 # In seconds. `serf restart -cluster` takes minutes in a large cluster.
 COMMAND_TIMEOUT = 300
+# The agents that have started, by address.
+STARTED: dict[str, "Agent"] = {}
 
 
 class Agent:
@@ -50,9 +52,30 @@ class Agent:
         self.write_config()
         self.process = start(self.label, f"{self.launcher()} {self.program} agent -config-file={self.config_file.name} {flags}")
 
-    def start(self) -> None:
+    def start(self, can_join: bool = True) -> None:
+        """Returns when the agent answers, and has joined one of its seeds if any is running.
+
+        An agent answers before it has joined. Pass `can_join=False` if the test keeps it from its seeds.
+        """
         self.launch()
         until(f"the start of {self.name}", lambda: self.statuses().get(self.name), "alive")
+        STARTED[self.ip] = self
+
+        if can_join and (seeds := self.running_seeds()):
+            until(f"the join of {self.name}", lambda: any(self.has_joined(seed) for seed in seeds))
+
+    def running_seeds(self) -> list["Agent"]:
+        addresses = [*self.settings.get("retry_join", []), *self.settings.get("start_join", [])]
+        seeds = [STARTED[address] for address in addresses if address in STARTED and address != self.ip]
+        return [seed for seed in seeds if seed.process and seed.process.poll() is None]
+
+    def has_joined(self, other: "Agent") -> bool:
+        return self.statuses().get(other.name) == other.statuses().get(self.name) == "alive"
+
+    def reload(self) -> subprocess.CompletedProcess[str]:
+        """Unlike SIGHUP, this returns only when the agent has applied or rejected its current settings."""
+        self.write_config()
+        return self.attempt("reload")
 
     def stop(self, how: signal.Signals = signal.SIGKILL) -> None:
         if self.process:

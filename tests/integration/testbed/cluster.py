@@ -11,6 +11,7 @@ from pathlib import Path
 
 from harness import TIMEOUT, run, until
 
+from testbed.agents import await_members
 from testbed.machine import Machine
 from testbed.network import Host, Network
 
@@ -49,7 +50,7 @@ class Cluster:
         return [machine for machine in self.machines if machine.process and not machine.is_frozen]
 
     def create(self, count: int) -> None:
-        """Starts n1, and then the others. With roles, machines named `spotN` share one invitation."""
+        """Starts n1 and then the others, and waits until all have joined. With roles, machines named `spotN` share one invitation."""
         admin = self.add()
         if self.has_roles:
             admin.settings["identity"] = json.loads(admin.command(f"trust init -new {admin}"))["identity"]
@@ -62,6 +63,7 @@ class Cluster:
             for machine in others:
                 machine.settings["identity"] = self.invite(machine.name)
         self.start(others)
+        await_members(self.machines)
 
     def invite(self, name: str, role: str = "web") -> str:
         return str(json.loads(self.admin.command(f"invite {name} -role={role}"))["identity"])
@@ -77,7 +79,10 @@ class Cluster:
         return machine
 
     def start(self, machines: list[Machine]) -> None:
-        """Starts agents with the current key and seeds, as configuration management would."""
+        """Starts agents with the current key and seeds, as configuration management would.
+
+        It does not wait for their joins, because tests use it while seeds are down or cut off.
+        """
         is_first = len(self.machines) + len(self.gone) == 1
         seeds = [] if is_first else [seed.ip for seed in self.machines[:SEED_COUNT]]
 
@@ -151,3 +156,4 @@ class Cluster:
     def close(self) -> None:
         for machine in self.machines:
             machine.stop()
+        self.network.close()

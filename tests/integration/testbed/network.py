@@ -78,6 +78,7 @@ class Network:
 
     def __init__(self) -> None:
         self.router = enter_new_namespace()
+        self.namespaces = [self.router]
         self.host_count = 0
         self.is_cut = False
 
@@ -96,6 +97,7 @@ class Network:
 
     def add_host(self) -> Host:
         host = Host(self.next_address(), f"v{self.host_count}", enter_new_namespace(), self.router)
+        self.namespaces.append(host.namespace)
         enter(self.router)
 
         ip(
@@ -148,3 +150,7 @@ class Network:
     def heal(self) -> None:
         nft("flush chain ip faults cuts")
         self.is_cut = False
+
+    def close(self) -> None:
+        for namespace in self.namespaces:
+            os.close(namespace)
