@@ -19,6 +19,7 @@ import sys
 import threading
 import urllib.error
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -149,23 +150,27 @@ def register_by_command(agent: ConsulApiAgent) -> None:
 
 @contextmanager
 def never_empty(probes: Probes) -> Iterator[None]:
-    """Asks all clients in a loop meanwhile. A client may fail, but it may not have an empty list."""
+    """Asks all clients in a loop meanwhile. A client may fail at times, but it must answer, and never with an empty list."""
     ends = threading.Event()
-    empty = set()
+    answered, empty = set(), set()
 
     def ask() -> None:
-        while not ends.wait(0.05):
+        is_last_round = False
+        while not is_last_round:
+            is_last_round = ends.wait(0.05)
             for name, probe in probes.items():
                 with suppress(OSError, subprocess.CalledProcessError):
-                    if not probe():
-                        empty.add(name)
+                    (answered if probe() else empty).add(name)
 
-    thread = threading.Thread(target=ask, daemon=True)
-    thread.start()
-    yield
-    ends.set()
-    thread.join()
+    with ThreadPoolExecutor(1) as pool:
+        loop = pool.submit(ask)
+        try:
+            yield
+        finally:
+            ends.set()
+        loop.result()
     assert not empty, f"these clients had an empty list: {empty}"
+    assert answered == probes.keys(), f"these clients never answered: {probes.keys() - answered}"
 
 
 def restart_before_peers_answer(agent: ConsulApiAgent, peers: list[ConsulApiAgent]) -> None:

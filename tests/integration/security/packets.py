@@ -56,6 +56,7 @@ class Capture:
         self.datagrams = set()
         self.segments = defaultdict(dict)
         self.is_stopping = False
+        self.is_complete = False
         self.thread = threading.Thread(target=self.record, daemon=True)
         self.thread.start()
 
@@ -65,6 +66,7 @@ class Capture:
                 packet, (_, protocol, *_) = self.socket.recvfrom(1 << 17)
             except TimeoutError:
                 if self.is_stopping:
+                    self.is_complete = True
                     return
                 continue
             if protocol == 0x800 and packet[9] in (socket.IPPROTO_UDP, socket.IPPROTO_TCP):
@@ -86,6 +88,7 @@ class Capture:
         self.thread.join()
         _, dropped = struct.unpack("II", self.socket.getsockopt(SOL_PACKET, PACKET_STATISTICS, 8))
         self.socket.close()
+        assert self.is_complete, "the capture has ended early"
         assert dropped == 0, f"the capture has lost {dropped} packets"
 
     def messages(self, keys, to=None):

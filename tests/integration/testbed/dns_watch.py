@@ -5,6 +5,7 @@ import struct
 import sys
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 INTERVAL = 0.01
@@ -46,14 +47,13 @@ def no_answer_short(servers: list[str], name: str, wanted: int) -> Iterator[None
                 if found != wanted:
                     faults.append(f"{server}: {found}")
 
-    threads = [threading.Thread(target=watch, args=[server]) for server in servers]
-    for thread in threads:
-        thread.start()
-    try:
-        yield
-    finally:
-        is_over.set()
-        for thread in threads:
-            thread.join()
+    with ThreadPoolExecutor(len(servers)) as pool:
+        watches = [pool.submit(watch, server) for server in servers]
+        try:
+            yield
+        finally:
+            is_over.set()
+        for finished in watches:
+            finished.result()
     assert not faults and all(answers.values()), f"{len(faults)} answers were not {wanted} addresses: {faults[:10]}"
     print(f"{sum(answers.values())} answers of DNS were complete", file=sys.stderr)
