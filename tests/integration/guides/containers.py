@@ -252,7 +252,7 @@ def states_and_drain_are_independent(watcher, name):
     engine.command(f"kill {name}")
     watcher.await_line("keeping the drain")
     engine.command(f"start {name}")
-    until("the checks", lambda: {check["status"] for check in instances(agent)[service]["checks"]}, {"passing"})
+    until("the checks", lambda: {check["status"] for check in instances(agent).get(service, {}).get("checks", [])}, {"passing"})
     assert instances(agent)[service]["status"] == "drained"
 
     agent.command(f"drain -service={service} off")
