@@ -19,19 +19,20 @@ from web_page.agents import CLEANUP, PageAgent
 MODULES = ["access", "proxy", "streams", "views", "writes", "on_call", "foreign_text", "accessibility", "scale"]
 
 
-def run_tests(page, word):
-    tests = [test for module in MODULES for test in import_module(f"web_page.{module}").TESTS if word in test.__name__]
+def run_tests(page, modules, word):
+    tests = [test for module in modules for test in import_module(f"web_page.{module}").TESTS if word in test.__name__]
     assert tests, f"no test has {word!r} in its name"
 
     for test in tests:
         start = time.monotonic()
         for log in Path().glob("*.log"):
             log.unlink()
+        print(f"{test.__name__}: ", end="", flush=True)
         with CLEANUP:
             result = test(page) or "ok"
             page.driver.get("about:blank")
             page.check_console()
-        print(f"{test.__name__}: {result} ({time.monotonic() - start:.1f} s)", flush=True)
+        print(f"{result} ({time.monotonic() - start:.1f} s)", flush=True)
 
 
 def enter_network_namespace():
@@ -45,6 +46,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("serf", type=os.path.abspath, help="path of the serf program")
     parser.add_argument("-k", metavar="WORD", default="", help="run only the tests whose name contains the word")
+    parser.add_argument("--module", choices=MODULES, help="run only the tests of this file in web_page/")
     parser.add_argument("--screenshots", metavar="DIR", type=os.path.abspath, help="write the screenshots and exit")
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
@@ -63,7 +65,7 @@ def main():
             if arguments.screenshots:
                 import_module("web_page.screenshots").take_screenshots(page, Path(arguments.screenshots))
             else:
-                run_tests(page, arguments.k)
+                run_tests(page, [arguments.module] if arguments.module else MODULES, arguments.k)
         except Exception:
             for log in sorted(Path().glob("*.log")):
                 print(f"---- {log}", *log.read_text(errors="replace").splitlines()[-5:], sep="\n")

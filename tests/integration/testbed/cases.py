@@ -1,19 +1,9 @@
-"""What the suites with named cases share: their command line, and polling several machines."""
+"""Polls several machines of a cluster."""
 
-import argparse
 import re
 import time
 
 from harness import until
-
-from testbed.runner import Job, parse_arguments, run_jobs
-
-CASES = []
-
-
-def case(test):
-    CASES.append(test)
-    return test
 
 
 def expect(machines, probe, wanted):
@@ -54,15 +44,3 @@ def expect_words(result, words):
 def kill(cluster, machines):
     cluster.stop(machines)
     expect(cluster.running, failed_members, names(machines))
-
-
-def run_cases(description):
-    parser = argparse.ArgumentParser(description=description)
-    parser.add_argument("-k", action="append", metavar="WORD", help="run the cases with this word in their name; repeatable")
-    arguments = parse_arguments(parser)
-
-    jobs = [Job(test.__name__, test, ["-k", test.__name__]) for test in CASES]
-    selected = [job for job in jobs if any(word in job.name for word in arguments.k or [""])]
-    if not selected:
-        parser.error("-k matches none of these cases:\n" + "\n".join(job.name for job in jobs))
-    return run_jobs(selected, arguments)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """No admin command loses a value, locks the owner out, or reports a success that did not happen. See ../README.md."""
 
 import glob
@@ -6,21 +5,19 @@ import json
 import os
 import shutil
 import signal
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest.mock import patch
 
+import pytest
 from harness import until, write
 from testbed.cases import (
-    case,
     expect,
     expect_words,
     failed_members,
     kill,
     names,
-    run_cases,
 )
 from testbed.machine import Machine
 from testbed.trust import (
@@ -32,6 +29,8 @@ from testbed.trust import (
     trust_findings,
     verified,
 )
+
+pytestmark = pytest.mark.security
 
 # In seconds.
 RETENTION = 1
@@ -131,8 +130,7 @@ def expect_kept(cluster, wanted):
 # Taking a right away never takes data away.
 
 
-@case
-def collection_on_a_reinstalled_admin_keeps_all_values(cluster):
+def test_collection_on_a_reinstalled_admin_keeps_all_values(cluster):
     n1, n2, _ = establish(cluster, "web", "web")
     values = import_values(n2, 50, copies=3)
     kill(cluster, [n1])
@@ -152,8 +150,7 @@ def collection_on_a_reinstalled_admin_keeps_all_values(cluster):
     expect_kept(cluster, values | {"own=1"})
 
 
-@case
-def admin_that_dies_during_a_revocation_loses_no_value(cluster):
+def test_admin_that_dies_during_a_revocation_loses_no_value(cluster):
     n1, n2, _, writer = establish(cluster, "web", "web", "web")
     values = import_values(writer, MANY, copies=4)
 
@@ -163,8 +160,7 @@ def admin_that_dies_during_a_revocation_loses_no_value(cluster):
     expect_kept(cluster, values)
 
 
-@case
-def admin_that_dies_during_a_collection_loses_no_value(cluster):
+def test_admin_that_dies_during_a_collection_loses_no_value(cluster):
     n1, n2, _ = establish(cluster, "web", "web")
     values = import_values(n2, MANY, copies=3)
     leave_old_tombstone(n1)
@@ -187,13 +183,11 @@ def check_lagging_admin(cluster, command):
     expect_kept(cluster, values)
 
 
-@case
-def lagging_admin_revokes_without_losing_a_value(cluster):
+def test_lagging_admin_revokes_without_losing_a_value(cluster):
     check_lagging_admin(cluster, "revoke n3 -keep-key")
 
 
-@case
-def lagging_admin_narrows_a_role_without_losing_a_value(cluster):
+def test_lagging_admin_narrows_a_role_without_losing_a_value(cluster):
     check_lagging_admin(cluster, "trust role web -service=* -force")
 
 
@@ -218,18 +212,15 @@ def check_collection_without_a_member(cluster, is_down):
     expect_words(unforced, [n3.name])
 
 
-@case
-def collection_keeps_the_writes_of_a_member_that_is_cut_off(cluster):
+def test_collection_keeps_the_writes_of_a_member_that_is_cut_off(cluster):
     check_collection_without_a_member(cluster, is_down=False)
 
 
-@case
-def collection_keeps_the_writes_of_a_member_that_is_down(cluster):
+def test_collection_keeps_the_writes_of_a_member_that_is_down(cluster):
     check_collection_without_a_member(cluster, is_down=True)
 
 
-@case
-def admin_that_is_revoked_while_it_collects_loses_no_value(cluster):
+def test_admin_that_is_revoked_while_it_collects_loses_no_value(cluster):
     n1, n2, n3 = establish(cluster, "admin", "web")
     values = import_values(n3, MANY, copies=3)
     leave_old_tombstone(n1)
@@ -246,8 +237,7 @@ def admin_that_is_revoked_while_it_collects_loses_no_value(cluster):
     expect_exit(revocation, 0)
 
 
-@case
-def end_of_the_audit_mode_keeps_a_write_beyond_the_role(cluster):
+def test_end_of_the_audit_mode_keeps_a_write_beyond_the_role(cluster):
     n1, n2 = machines = establish(cluster, "web", trust_audit=True)
     n1.command("trust role web -service=* -force")
     n1.command("kv put -copies=2 config/db old")
@@ -270,8 +260,7 @@ def end_of_the_audit_mode_keeps_a_write_beyond_the_role(cluster):
     expect(cluster.running, trust_findings, set())
 
 
-@case
-def value_that_the_admin_has_missed_stays_until_it_is_adopted_or_replaced(cluster):
+def test_value_that_the_admin_has_missed_stays_until_it_is_adopted_or_replaced(cluster):
     n1, n2, holder, writer = establish(cluster, "web", "web", "web")
     partition(cluster, [holder, writer])
     values = import_values(writer, 3, copies=2)
@@ -299,11 +288,10 @@ def value_that_the_admin_has_missed_stays_until_it_is_adopted_or_replaced(cluste
     expect(cluster.running, trust_findings, set())
 
 
-# The admin key and a backup are enough to recover. recovery.py follows the manual's steps.
+# The admin key and a backup are enough to recover. test_recovery.py follows the manual's steps.
 
 
-@case
-def admin_key_replaces_the_only_admin_through_any_member(cluster):
+def test_admin_key_replaces_the_only_admin_through_any_member(cluster):
     n1, n2, n3 = establish(cluster, "web", "web")
     values = import_values(n1, 3, copies=3)
     kill(cluster, [n1])
@@ -318,8 +306,7 @@ def admin_key_replaces_the_only_admin_through_any_member(cluster):
     expect_kept(cluster, values)
 
 
-@case
-def revocations_can_be_repeated_after_a_restore_of_old_disks(cluster):
+def test_revocations_can_be_repeated_after_a_restore_of_old_disks(cluster):
     n1, n2, stolen = establish(cluster, "web", "web")
     cluster.stop([stolen], signal.SIGINT)
     for machine in (n1, n2):
@@ -352,8 +339,7 @@ def revocations_can_be_repeated_after_a_restore_of_old_disks(cluster):
 # Success means that it happened.
 
 
-@case
-def revoke_refuses_a_member_that_runs_with_the_invitation_of_a_group(cluster):
+def test_revoke_refuses_a_member_that_runs_with_the_invitation_of_a_group(cluster):
     [n1] = establish(cluster)
     member = start_newcomer(cluster)
     cluster.invite(member.name)
@@ -365,8 +351,7 @@ def revoke_refuses_a_member_that_runs_with_the_invitation_of_a_group(cluster):
     assert not revoked(n1) and keyring(n1) == [cluster.key] and not trust_findings(n1)
 
 
-@case
-def forgotten_audit_mode_shows_everywhere_and_fails_a_revocation(cluster):
+def test_forgotten_audit_mode_shows_everywhere_and_fails_a_revocation(cluster):
     n1, n2, n3 = machines = establish(cluster, "web", "web")
     n2.settings["trust_audit"] = True
     cluster.reboot([n2])
@@ -410,20 +395,17 @@ def check_concurrent_grants(cluster, admins):
     expect_granted(cluster.machines, granted)
 
 
-@case
-def concurrent_role_changes_on_one_agent_lose_no_right(cluster):
+def test_concurrent_role_changes_on_one_agent_lose_no_right(cluster):
     n1, _ = establish(cluster, "web")
     check_concurrent_grants(cluster, [n1, n1])
 
 
-@case
-def concurrent_role_changes_on_two_admins_lose_no_right(cluster):
+def test_concurrent_role_changes_on_two_admins_lose_no_right(cluster):
     n1, n2, _ = establish(cluster, "admin", "web")
     check_concurrent_grants(cluster, [n1, n2])
 
 
-@case
-def role_changes_on_both_sides_of_a_partition_lose_no_right(cluster):
+def test_role_changes_on_both_sides_of_a_partition_lose_no_right(cluster):
     n1, n2, n3, n4, n5 = establish(cluster, "web", "web", "admin", "web")
     partition(cluster, [n4, n5])
     expect([n4], failed_members, names([n1, n2, n3]))
@@ -434,8 +416,7 @@ def role_changes_on_both_sides_of_a_partition_lose_no_right(cluster):
     expect_granted(cluster.machines, granted)
 
 
-@case
-def rotation_does_not_lock_out_the_group_of_an_excluded_member(cluster):
+def test_rotation_does_not_lock_out_the_group_of_an_excluded_member(cluster):
     n1, n2, n3 = establish(cluster, "web", "web")
     stolen, absent = start_newcomer(cluster), start_newcomer(cluster)
     expect_cluster(cluster.machines)
@@ -465,8 +446,7 @@ def rotation_does_not_lock_out_the_group_of_an_excluded_member(cluster):
     expect([n1, n2], trust_findings, set())
 
 
-@case
-def revoke_names_the_members_that_lack_the_revocation(cluster):
+def test_revoke_names_the_members_that_lack_the_revocation(cluster):
     n1, n2, n3, absent = establish(cluster, "web", "web", "web")
     partition(cluster, [absent])
 
@@ -483,8 +463,7 @@ def revoke_names_the_members_that_lack_the_revocation(cluster):
     assert keyring(n3) == [cluster.key] != keyring(n1)
 
 
-@case
-def revocation_and_rotation_finish_although_a_member_has_just_lost_power(cluster):
+def test_revocation_and_rotation_finish_although_a_member_has_just_lost_power(cluster):
     n1, n2, n3, n4, *doomed = establish(cluster, *["web"] * 5)
 
     for machine, command in zip(doomed, ["keys -rotate", f"revoke {n4}"], strict=True):
@@ -494,8 +473,7 @@ def revocation_and_rotation_finish_although_a_member_has_just_lost_power(cluster
         assert keyring(n1) == keyring(n2) == keyring(n3) != before
 
 
-@case
-def collection_is_refused_on_an_admin_with_a_wrong_clock(cluster):
+def test_collection_is_refused_on_an_admin_with_a_wrong_clock(cluster):
     n1, n2, _ = establish(cluster, "web", "web")
     import_values(n2, 3, copies=3)
     [library] = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
@@ -538,15 +516,9 @@ def check_interrupted_revocation(cluster, is_due, by_id):
     expect_kept(cluster, values)
 
 
-@case
-def another_admin_finishes_a_revocation_that_has_just_begun(cluster):
+def test_another_admin_finishes_a_revocation_that_has_just_begun(cluster):
     check_interrupted_revocation(cluster, lambda peer: has_stored(peer, "revoking/") or revoked(peer), by_id=True)
 
 
-@case
-def another_admin_finishes_a_revocation_that_has_kept_the_old_key(cluster):
+def test_another_admin_finishes_a_revocation_that_has_kept_the_old_key(cluster):
     check_interrupted_revocation(cluster, revoked, by_id=False)
-
-
-if __name__ == "__main__":
-    sys.exit(run_cases(__doc__))

@@ -1,23 +1,22 @@
-#!/usr/bin/env python3
 """Addresses change under running agents, disks are cloned, and names are used twice. See ../README.md."""
 
 import json
 import signal
-import sys
 import time
 from pathlib import Path
 
+import pytest
 from harness import HASHICORP, run, start, statuses, until, write
 from testbed.cases import (
     addresses,
-    case,
     expect,
     expect_to_stay,
     failed_members,
-    run_cases,
 )
 from testbed.machine import Machine
 from testbed.network import CLONE_NEWNS, ip, system_call
+
+pytestmark = [pytest.mark.faults, pytest.mark.membership]
 
 WILDCARD = {"bind": "0.0.0.0"}
 DATABASE = '{"name": "db", "port": 5432}'
@@ -72,16 +71,14 @@ def expect_move(cluster, machine):
     expect(cluster.machines, Machine.rendered, addresses(cluster.machines))
 
 
-@case
-def new_lease_is_announced_and_survives_a_restart(cluster):
+def test_new_lease_is_announced_and_survives_a_restart(cluster):
     machine = form(cluster, WILDCARD)
     expect_move(cluster, machine)
     machine.command("restart")
     expect_move(cluster, machine)
 
 
-@case
-def sockets_follow_their_interface(cluster):
+def test_sockets_follow_their_interface(cluster):
     machine = form(cluster, WILDCARD | {"interface": "eth0"})
     expect_move(cluster, machine)
     # This needs streams in both directions.
@@ -90,15 +87,13 @@ def sockets_follow_their_interface(cluster):
     expect_agreement(cluster)
 
 
-@case
-def agent_without_peers_follows_its_address(cluster):
+def test_agent_without_peers_follows_its_address(cluster):
     cluster.settings |= WILDCARD
     cluster.create(1)
     expect_move(cluster, cluster.admin)
 
 
-@case
-def hashicorps_agent_follows_a_move(cluster):
+def test_hashicorps_agent_follows_a_move(cluster):
     machine = form(cluster, WILDCARD, has_roles=False)
     host = cluster.network.add_host()
     with host.inside():
@@ -110,8 +105,7 @@ def hashicorps_agent_follows_a_move(cluster):
         until("the move", lambda: f"{machine.ip}:7946" in run(f"{HASHICORP} members -status=alive"))
 
 
-@case
-def gap_between_leases_does_not_move_the_agent_to_a_bridge(cluster):
+def test_gap_between_leases_does_not_move_the_agent_to_a_bridge(cluster):
     machine = form(cluster, WILDCARD)
     add_interface(machine.host, "docker0", "172.17.0.1/16")
     with machine.host.inside():
@@ -125,8 +119,7 @@ def gap_between_leases_does_not_move_the_agent_to_a_bridge(cluster):
     assert "address-gone" not in finding_codes(machine)
 
 
-@case
-def loss_of_a_configured_address_is_named(cluster):
+def test_loss_of_a_configured_address_is_named(cluster):
     machine = form(cluster, {})
     cluster.renew_lease(machine)
     until("the finding", lambda: "address-gone" in finding_codes(machine))
@@ -134,8 +127,7 @@ def loss_of_a_configured_address_is_named(cluster):
     assert "no longer has the node's address" in machine.log()
 
 
-@case
-def container_bridge_and_temporary_address_come_last(cluster):
+def test_container_bridge_and_temporary_address_come_last(cluster):
     cluster.settings |= WILDCARD
     machine = cluster.add()
     add_interface(machine.host, "docker0", "172.17.0.1/16")
@@ -153,8 +145,7 @@ def container_bridge_and_temporary_address_come_last(cluster):
         expect([machine], own_address, ["[fd00::5]:7946"])
 
 
-@case
-def address_that_no_member_reaches_is_replaced(cluster):
+def test_address_that_no_member_reaches_is_replaced(cluster):
     """Each virtual machine has the same address behind the NAT of its host, and the default route there."""
     cluster.settings |= WILDCARD
     machines = [cluster.add() for _ in range(3)]
@@ -167,8 +158,7 @@ def address_that_no_member_reaches_is_replaced(cluster):
     expect_to_stay(machines[2], own_address, [f"{machines[2].ip}:7946"])
 
 
-@case
-def address_that_works_stays_although_another_leads_to_the_seeds(cluster):
+def test_address_that_works_stays_although_another_leads_to_the_seeds(cluster):
     form(cluster, {}, has_roles=False)
     machine = cluster.add()
     machine.settings |= WILDCARD
@@ -190,8 +180,7 @@ def with_database(cluster):
     return original
 
 
-@case
-def clone_neither_announces_nor_removes_its_original(cluster):
+def test_clone_neither_announces_nor_removes_its_original(cluster):
     original = with_database(cluster)
     clone = cluster.clone(original)
     # The image is older than the original's address.
@@ -206,8 +195,7 @@ def clone_neither_announces_nor_removes_its_original(cluster):
     expect_to_stay(cluster.admin, failed_members, {original.name})
 
 
-@case
-def clone_with_an_outdated_key_gives_up_the_registrations_and_the_drain(cluster):
+def test_clone_with_an_outdated_key_gives_up_the_registrations_and_the_drain(cluster):
     original = with_database(cluster)
     original.command("drain on")
     clone = cluster.clone(original)
@@ -222,8 +210,7 @@ def clone_with_an_outdated_key_gives_up_the_registrations_and_the_drain(cluster)
     expect_to_stay(cluster.admin, database, {original.ip})
 
 
-@case
-def clone_keeps_only_its_own_registrations_when_its_original_returns(cluster):
+def test_clone_keeps_only_its_own_registrations_when_its_original_returns(cluster):
     original = with_database(cluster)
     cache = '{"name": "cache", "port": 6379}'
     assert original.http("PUT", "/v1/local/services/cache", cache).status // 100 == 2
@@ -240,8 +227,7 @@ def clone_keeps_only_its_own_registrations_when_its_original_returns(cluster):
     expect_to_stay(cluster.admin, lambda it: it.dns("cache.service.serf"), {original.ip, clone.ip})
 
 
-@case
-def clone_without_join_addresses_stays_apart(cluster):
+def test_clone_without_join_addresses_stays_apart(cluster):
     clone = cluster.clone(with_database(cluster))
     cluster.join_lists[clone] = []
     cluster.start([clone])
@@ -249,8 +235,7 @@ def clone_without_join_addresses_stays_apart(cluster):
     expect_to_stay(clone, Machine.live_members, members_of([clone]))
 
 
-@case
-def clone_with_a_new_machine_id_is_known_while_its_original_is_down(cluster):
+def test_clone_with_a_new_machine_id_is_known_while_its_original_is_down(cluster):
     write("machine-id", "1" * 32 + "\n")
     system_call("unshare", CLONE_NEWNS)
     run("mount --bind machine-id /etc/machine-id")
@@ -265,8 +250,7 @@ def clone_with_a_new_machine_id_is_known_while_its_original_is_down(cluster):
     expect([cluster.admin], failed_members, {original.name})
 
 
-@case
-def recreated_container_takes_over_its_volume(cluster):
+def test_recreated_container_takes_over_its_volume(cluster):
     old = with_database(cluster)
     cluster.destroy([old])
     new = cluster.add("spot")
@@ -290,8 +274,7 @@ def expect_harmless_twin(cluster, original, stop):
     assert "outdated or wrong state for this node" not in original.log()
 
 
-@case
-def twin_with_the_same_invitation_leaves_without_harm(cluster):
+def test_twin_with_the_same_invitation_leaves_without_harm(cluster):
     def stop(twin):
         # The doctor makes peers ping the twin by its name.
         assert "duplicate-name" in finding_codes(twin)
@@ -300,10 +283,5 @@ def twin_with_the_same_invitation_leaves_without_harm(cluster):
     expect_harmless_twin(cluster, form(cluster, {}), stop)
 
 
-@case
-def twin_that_loses_the_vote_does_no_harm(cluster):
+def test_twin_that_loses_the_vote_does_no_harm(cluster):
     expect_harmless_twin(cluster, form(cluster, {}, has_roles=False), lambda twin: None)
-
-
-if __name__ == "__main__":
-    sys.exit(run_cases(__doc__))

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Follows docs/recovery.md word for word, and opens the stored backup and state file. See ../README.md."""
 
 import json
@@ -6,12 +5,12 @@ import os
 import re
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
+import pytest
 from harness import until, write
 from testbed.agents import COMMAND_TIMEOUT
-from testbed.cases import addresses, case, expect, expect_to_stay, kill, run_cases
+from testbed.cases import addresses, expect, expect_to_stay, kill
 from testbed.machine import Machine
 from testbed.trust import (
     expect_cluster,
@@ -22,6 +21,8 @@ from testbed.trust import (
     roles,
     trust_findings,
 )
+
+pytestmark = [pytest.mark.guides, pytest.mark.security]
 
 ROOT = Path(__file__).resolve().parents[3]
 ISSUED = ROOT / "compatibility/f5379f16/issued"
@@ -116,8 +117,7 @@ def expect_recovered(machines, wanted_roles, wanted_revocations):
     expect(machines, trust_findings, set())
 
 
-@case
-def new_admin_takes_over_from_the_lost_one(cluster):
+def test_new_admin_takes_over_from_the_lost_one(cluster):
     lost, web1, web2, _ = establish(cluster)
     before = roles(lost), revoked(lost) | {invitation_id(lost, "ops-1")}
     kill(cluster, [lost])
@@ -128,8 +128,7 @@ def new_admin_takes_over_from_the_lost_one(cluster):
     assert keyring(admin) == keyring(web1) == keyring(web2) != keyring(lost)
 
 
-@case
-def cluster_is_rebuilt_from_the_admin_key_and_a_backup(cluster):
+def test_cluster_is_rebuilt_from_the_admin_key_and_a_backup(cluster):
     lost, *lost_servers = establish(cluster)
     before = roles(lost), revoked(lost) | {invitation_id(lost, "ops-1")}
     follow(cluster, "Take a backup")
@@ -184,16 +183,14 @@ def check_stored_records(admin):
     expect([admin], trust_findings, set())
 
 
-@case
-def backup_of_format_1_is_imported(cluster):
+def test_backup_of_format_1_is_imported(cluster):
     admin = start_issued(cluster, "ops")
     shutil.copyfile(BACKUP, "trust.json")
     admin.command("trust import trust.json")
     check_stored_records(admin)
 
 
-@case
-def state_file_with_each_kind_of_admin_record_opens(cluster):
+def test_state_file_with_each_kind_of_admin_record_opens(cluster):
     admin = start_issued(cluster, "ops", FORMATS / "state-3-records.bin")
     expect([admin], Machine.values, {"motd=hello"})
     check_stored_records(admin)
@@ -204,7 +201,3 @@ def state_file_with_each_kind_of_admin_record_opens(cluster):
     until("the join", lambda: web.attempt(f"join {admin.ip}").returncode, 0)
     expect([admin], Machine.values, {"motd=hello", "status/stolen=up"})
     expect_to_stay(admin, Machine.values, {"motd=hello", "status/stolen=up"})
-
-
-if __name__ == "__main__":
-    sys.exit(run_cases(__doc__))

@@ -1,27 +1,26 @@
-#!/usr/bin/env python3
 """A cluster remembers its absent machines by name, and serves without them. See ../README.md."""
 
 import json
 import re
 import signal
 import socket
-import sys
 
+import pytest
 from harness import until, write
 from testbed.agents import await_members
 from testbed.cases import (
     addresses,
-    case,
     expect,
     expect_to_stay,
     expect_words,
     failed_members,
     kill,
     names,
-    run_cases,
 )
 from testbed.machine import Machine
 from testbed.trust import keyring
+
+pytestmark = pytest.mark.faults
 
 VALUE = "k=1"
 QUICK_EXPIRY = {"reconnect_timeout": "2s", "gossip": {"reap_interval": "500ms"}}
@@ -112,15 +111,13 @@ def reboot_in_turn(cluster, machines, peers):
 # Absent machines stop counting when they expire or are removed.
 
 
-@case
-def expired_members_do_not_count_after_a_reboot(cluster):
+def test_expired_members_do_not_count_after_a_reboot(cluster):
     survivors = scale_in_and_expire(cluster, 4, 2)
     cluster.reboot(survivors)
     expect_confirmed(survivors)
 
 
-@case
-def force_leave_counts_on_a_peer_that_has_rebooted(cluster):
+def test_force_leave_counts_on_a_peer_that_has_rebooted(cluster):
     n1, n2, *lost = establish(cluster, 4)
     kill(cluster, lost)
     reboot_in_turn(cluster, [n2], [n1, n2])
@@ -134,8 +131,7 @@ def force_leave_counts_on_a_peer_that_has_rebooted(cluster):
     expect([n1, n2], absent_members, set())
 
 
-@case
-def one_accept_counts_everywhere_and_after_a_reboot(cluster):
+def test_one_accept_counts_everywhere_and_after_a_reboot(cluster):
     n1, n2, *lost = establish(cluster, 4)
     kill(cluster, lost)
     cluster.reboot([n1, n2])
@@ -150,8 +146,7 @@ def one_accept_counts_everywhere_and_after_a_reboot(cluster):
     expect([n1, n2], absent_members, set())
 
 
-@case
-def deletions_are_forgotten_once_absent_members_have_expired(cluster):
+def test_deletions_are_forgotten_once_absent_members_have_expired(cluster):
     n1, n2 = scale_in_and_expire(cluster, 4, 2, deletion_retention="1s")
 
     # Together, these keys exceed the 16 MiB that deletions may use.
@@ -172,16 +167,14 @@ def deletions_are_forgotten_once_absent_members_have_expired(cluster):
     expect([n1, n2], has_forgotten_deletions, True)
 
 
-@case
-def cluster_survives_a_power_loss_after_a_scale_in(cluster):
+def test_cluster_survives_a_power_loss_after_a_scale_in(cluster):
     survivors = scale_in_and_expire(cluster, 7, 3)
     cluster.power_off(survivors)
     cluster.start(survivors)
     expect_confirmed(survivors)
 
 
-@case
-def new_machine_gets_values_after_a_scale_in_and_a_power_loss(cluster):
+def test_new_machine_gets_values_after_a_scale_in_and_a_power_loss(cluster):
     # With 7 machines before, the new one would complete a majority.
     survivors = scale_in_and_expire(cluster, 8, 3)
     cluster.power_off(survivors)
@@ -195,8 +188,7 @@ def new_machine_gets_values_after_a_scale_in_and_a_power_loss(cluster):
 # Until then, every member knows their names.
 
 
-@case
-def partition_heals_after_reboots_on_both_sides(cluster):
+def test_partition_heals_after_reboots_on_both_sides(cluster):
     cluster.settings["reconnect_interval"] = "2s"
     machines = [cluster.add() for _ in range(4)]
     left, right = machines[:2], machines[2:]
@@ -219,8 +211,7 @@ def partition_heals_after_reboots_on_both_sides(cluster):
     expect_confirmed(machines)
 
 
-@case
-def key_rotation_refuses_after_reboots(cluster):
+def test_key_rotation_refuses_after_reboots(cluster):
     n1, n2, n3 = establish(cluster, 3)
     kill(cluster, [n3])
     reboot_in_turn(cluster, [n1, n2], [n1, n2])
@@ -231,8 +222,7 @@ def key_rotation_refuses_after_reboots(cluster):
     n1.command("keys -rotate")
 
 
-@case
-def trust_collect_refuses_after_a_reboot_of_the_admin(cluster):
+def test_trust_collect_refuses_after_a_reboot_of_the_admin(cluster):
     cluster.has_roles = True
     n1, n2, n3 = establish(cluster, 3)
     kill(cluster, [n3])
@@ -244,8 +234,7 @@ def trust_collect_refuses_after_a_reboot_of_the_admin(cluster):
     n1.command("trust collect")
 
 
-@case
-def absent_member_is_revoked_after_reboots_but_no_other_is_locked_out(cluster):
+def test_absent_member_is_revoked_after_reboots_but_no_other_is_locked_out(cluster):
     cluster.has_roles = True
     n1, n2, n3, n4, n5 = establish(cluster, 5)
     kill(cluster, [n4, n5])
@@ -260,16 +249,14 @@ def absent_member_is_revoked_after_reboots_but_no_other_is_locked_out(cluster):
     expect([n1, n2, n3, n4], absent_members, set())
 
 
-@case
-def status_names_a_failed_member_after_a_reboot(cluster):
+def test_status_names_a_failed_member_after_a_reboot(cluster):
     n1, n2, n3 = establish(cluster, 3)
     kill(cluster, [n3])
     reboot_in_turn(cluster, [n1], [n1, n2])
     expect_reported(n1, [n3])
 
 
-@case
-def new_member_learns_the_absent_names(cluster):
+def test_new_member_learns_the_absent_names(cluster):
     *survivors, lost = establish(cluster, 4)
     kill(cluster, [lost])
     newcomer = cluster.add()
@@ -284,8 +271,7 @@ def new_member_learns_the_absent_names(cluster):
 # Serving needs no majority.
 
 
-@case
-def edge_box_serves_and_renders_after_a_reboot_without_its_peer(cluster):
+def test_edge_box_serves_and_renders_after_a_reboot_without_its_peer(cluster):
     box, peer = establish(cluster, 2)
     kill(cluster, [peer])
     expect_serving([box])
@@ -303,8 +289,7 @@ def edge_box_serves_and_renders_after_a_reboot_without_its_peer(cluster):
     expect([box], stale_gauge, ["0"])
 
 
-@case
-def edge_box_keeps_its_file_if_its_peer_was_alive_when_it_stopped(cluster):
+def test_edge_box_keeps_its_file_if_its_peer_was_alive_when_it_stopped(cluster):
     box, peer = establish(cluster, 2)
     cluster.stop([box], signal.SIGTERM)
     cluster.cut_off([box])
@@ -326,8 +311,7 @@ def edge_box_keeps_its_file_if_its_peer_was_alive_when_it_stopped(cluster):
     expect_confirmed([box, peer])
 
 
-@case
-def half_of_the_machines_serve_and_render_after_a_power_loss(cluster):
+def test_half_of_the_machines_serve_and_render_after_a_power_loss(cluster):
     n1, n2, n3, n4 = establish(cluster, 4)
     cluster.power_off([n1, n2, n3, n4])
     cluster.start([n1, n2])
@@ -341,8 +325,7 @@ def half_of_the_machines_serve_and_render_after_a_power_loss(cluster):
     expect_confirmed([n1, n2, n3])
 
 
-@case
-def stale_after_lengthens_the_wait(cluster):
+def test_stale_after_lengthens_the_wait(cluster):
     patient, usual = establish(cluster, 2)
     cluster.power_off([patient, usual])
     cluster.cut_off([patient])
@@ -383,18 +366,15 @@ def check_seeds_with_a_second_address(cluster, prefix):
     expect_confirmed(machines)
 
 
-@case
-def seed_with_ipv4_and_ipv6_counts_once(cluster):
+def test_seed_with_ipv4_and_ipv6_counts_once(cluster):
     check_seeds_with_a_second_address(cluster, "fd00::")
 
 
-@case
-def seed_with_two_ipv4_addresses_counts_once(cluster):
+def test_seed_with_two_ipv4_addresses_counts_once(cluster):
     check_seeds_with_a_second_address(cluster, "10.77.200.")
 
 
-@case
-def retired_seeds_do_not_block_an_established_cluster(cluster):
+def test_retired_seeds_do_not_block_an_established_cluster(cluster):
     machines = establish(cluster, 3)
     retired = [cluster.network.add_host() for _ in range(3)]
     cluster.network.set_power(retired, is_on=False)
@@ -407,8 +387,7 @@ def retired_seeds_do_not_block_an_established_cluster(cluster):
 # A finding ends with its cause.
 
 
-@case
-def duplicate_name_ends_once_a_member_has_moved(cluster):
+def test_duplicate_name_ends_once_a_member_has_moved(cluster):
     # The peers must still list the old address when the new one appears, however slowly the agent starts.
     machines = establish(cluster, 3, gossip={"observers": 0, "suspicion_mult": 10})
     cluster.move(machines[2])
@@ -418,8 +397,7 @@ def duplicate_name_ends_once_a_member_has_moved(cluster):
     expect(machines, findings, [])
 
 
-@case
-def refused_ends_once_the_revoked_member_is_gone(cluster):
+def test_refused_ends_once_the_revoked_member_is_gone(cluster):
     cluster.has_roles = True
     n1, n2, n3 = establish(cluster, 3)
     # With this setting, n3 goes on writing like a machine that has not heard of its revocation yet.
@@ -434,7 +412,3 @@ def refused_ends_once_the_revoked_member_is_gone(cluster):
     until("the end of n3", lambda: n1.statuses().get(n3.name) != "alive")
     n1.command(f"force-leave {n3}")
     expect([n1, n2], findings, [])
-
-
-if __name__ == "__main__":
-    sys.exit(run_cases(__doc__))
