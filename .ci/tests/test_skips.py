@@ -13,10 +13,10 @@ EXPECTED = '[[skip]]\npattern = "wine: *"\nreason = "No machine has it."'
 
 
 class Skips(unittest.TestCase):
-    def run_shell(self, script, expected=EXPECTED):
+    def run_shell(self, script, expected=EXPECTED, options=()):
         directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
         (directory / "expected-skips.toml").write_text(expected)
-        command = [shutil.copy(CI / "skips", directory), "sh", "-c", script]
+        command = [shutil.copy(CI / "skips", directory), *options, "sh", "-c", script]
         return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
     def test_output_without_a_skip_passes_unchanged(self):
@@ -34,6 +34,11 @@ class Skips(unittest.TestCase):
             result = self.run_shell(f"echo 'skipped: wine: absent'; printf 'skipped: no Docker' {redirection}")
             self.assertIn("UNEXPECTED: no Docker\n", result.stdout)
             self.assertEqual(result.returncode, 1)
+
+    def test_strict_run_expects_no_skip(self):
+        result = self.run_shell("echo 'skipped: wine: not installed'", options=["--strict"])
+        self.assertIn("UNEXPECTED: wine: not installed\n", result.stdout)
+        self.assertEqual(result.returncode, 1)
 
     def test_failed_command_keeps_its_exit_code(self):
         self.assertEqual(self.run_shell("echo 'skipped: wine: absent'; exit 77").returncode, 77)

@@ -1,0 +1,58 @@
+# shellcheck shell=bash
+# Runs the steps of .ci/run and .ci/release. A failed step doesn't stop the others, so one run shows all failures.
+# The output of each step stays in target/ci-logs.
+
+logs=target/ci-logs
+rm -rf "$logs"
+mkdir -p "$logs"
+declare -A step_process
+finished_steps=()
+failed_steps=()
+
+# start NAME COMMAND...: runs a command in the background.
+start() {
+    local name=$1 TIMEFORMAT='%0R %0U %0S'
+    : >"$logs/$name.log"
+    # The shell makes background jobs ignore SIGINT, which the tests send to their agents.
+    { time env --default-signal=INT,QUIT "${@:2}" >"$logs/$name.log" 2>&1; } 2>"$logs/$name.time" &
+    step_process[$name]=$!
+}
+
+# finish NAME: shows the output of a step until it ends.
+finish() {
+    echo "== ${SECONDS}s: $1"
+    # If the step has ended long ago, another process may have its ID by now.
+    if [ -s "$logs/$1.time" ]; then
+        cat "$logs/$1.log"
+    else
+        tail --lines=+1 --follow --sleep-interval=0.2 --pid="${step_process[$1]}" "$logs/$1.log"
+    fi
+    wait "${step_process[$1]}" || failed_steps+=("$1")
+    finished_steps+=("$1")
+    unset "step_process[$1]"
+}
+
+# step NAME COMMAND...: runs a command in the foreground.
+step() {
+    start "$@"
+    finish "$1"
+}
+
+# Waits for the remaining steps. Prints the time of each step, and then what has failed. Fails if a step has.
+summary() {
+    local name wall user system
+    for name in "${!step_process[@]}"; do finish "$name"; done
+
+    echo "== ${SECONDS}s in all"
+    for name in "${finished_steps[@]}"; do
+        read -r wall user system < <(tail -n 1 "$logs/$name.time")
+        printf '%-18s %5d s, with %5d s of CPU time\n' "$name" "$wall" $((user + system))
+    done
+
+    for name in "${failed_steps[@]}"; do
+        echo "== FAILED: $name; see $logs/$name.log"
+        # These are the lines in which pytest and cargo name a failed test.
+        { grep -aE '^(FAILED|ERROR) |^test .* FAILED$' "$logs/$name.log" || cat "$logs/$name.log"; } | tail -n 12 | cut -c 1-300
+    done
+    [ "${#failed_steps[@]}" = 0 ]
+}

@@ -1,0 +1,35 @@
+"""Tests .ci/steps.sh with commands that pass and fail."""
+
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+STEPS = Path(__file__).resolve().parent.parent / "steps.sh"
+
+
+class Steps(unittest.TestCase):
+    def run_steps(self, script):
+        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        command = ["bash", "-c", f"set -euo pipefail; source {STEPS}; {script}; summary"]
+        return subprocess.run(command, cwd=self.directory, capture_output=True, text=True, timeout=60, check=False)
+
+    def test_each_step_shows_its_output_and_its_time(self):
+        result = self.run_steps("start first echo one; step second sh -c 'echo two >&2'; finish first")
+        self.assertRegex(result.stdout, r"second\ntwo\n.*first\none\n.*in all\nsecond +\d+ s, .*\nfirst +\d+ s, .*\n$")
+        self.assertEqual(result.returncode, 0)
+
+    def test_failed_test_is_named_last_and_keeps_its_log(self):
+        result = self.run_steps("start tests sh -c 'echo FAILED test_dns; seq 100; exit 1'; finish tests; step later echo ran")
+        self.assertIn("later\nran\n", result.stdout)
+        self.assertTrue(result.stdout.endswith("== FAILED: tests; see target/ci-logs/tests.log\nFAILED test_dns\n"), result.stdout)
+        self.assertIn("100\n", (self.directory / "target/ci-logs/tests.log").read_text())
+        self.assertEqual(result.returncode, 1)
+
+    def test_step_that_a_signal_ends_fails(self):
+        result = self.run_steps("step interrupted sh -c 'echo last words; kill -INT $$'")
+        self.assertTrue(result.stdout.endswith("interrupted.log\nlast words\n"), result.stdout)
+        self.assertEqual(result.returncode, 1)
+
+    def test_step_that_nothing_waits_for_still_counts(self):
+        self.assertEqual(self.run_steps("start forgotten false").returncode, 1)
