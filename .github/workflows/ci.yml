@@ -1,13 +1,17 @@
-# Runs .ci/run on each push. The tests need Debian 12's packages, root and a Docker daemon in their own network namespace,
-# so they run in a privileged container. macOS and Windows only get a short test with two agents.
+# Runs .ci/run on each pull request and each push to main. The workflow `release` calls it for a tag.
+# The tests need Debian 12's packages, root and a Docker daemon in their own network namespace, so they run in a privileged
+# container. macOS and Windows only get a short test with two agents.
 name: ci
 on:
   push:
+    branches: [main]
+  pull_request:
+  workflow_call:
   workflow_dispatch:
 permissions:
   contents: read
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
@@ -18,19 +22,33 @@ jobs:
       image: rust:1.95-bookworm
       # `--init` reaps the daemons of the tests. Docker cannot keep its layers on the overlay of a container.
       options: --privileged --init --volume /var/lib/docker
-    env:
-      # The default socket belongs to the daemon of the runner.
-      DOCKER_HOST: unix:///run/docker-of-the-tests.sock
+      # The default socket belongs to the daemon of the runner. A variable of the job would also reach the runner's own
+      # `docker exec`, which starts each step.
+      env:
+        DOCKER_HOST: unix:///run/docker-of-the-tests.sock
     steps:
       - uses: actions/checkout@v5
         # .ci/released-program builds a release from the history.
         with: { fetch-depth: 0 }
+      - uses: actions/cache@v4
+        with:
+          key: ci-rust-1.95-${{ hashFiles('Cargo.toml', '**/Cargo.lock') }}
+          restore-keys: ci-rust-1.95-
+          path: |
+            /usr/local/cargo/registry
+            target/debug
+            target/examples
+            target/fuzz
+            target/probe
+            target/release
+            target/releases
+            target/wasi
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none, micromamba-binary-path: /usr/local/bin/micromamba }
       - name: Install what .ci/install expects
         run: |
           apt-get update -q
-          apt-get install -y -q --no-install-recommends docker.io nodejs python3-venv
+          apt-get install -y -q --no-install-recommends docker.io python3-venv
           rustup component add clippy rustfmt
           python3 -m venv /opt/python
           echo /opt/python/bin >>"$GITHUB_PATH"
@@ -40,6 +58,13 @@ jobs:
           dockerd --host "$DOCKER_HOST" >/var/log/dockerd.log 2>&1 &
           timeout 60 sh -c 'until docker info; do sleep 1; done'
       - run: .ci/run
+        # This is below the limit of the job, so that the logs are uploaded.
+        timeout-minutes: 80
+      - if: failure()
+        run: tar -czf logs.tar.gz --ignore-failed-read target/ci-logs target/test-logs
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with: { name: logs-ci, path: logs.tar.gz, overwrite: true }
 
   two-agents:
     strategy:
@@ -52,6 +77,13 @@ jobs:
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
+      - uses: actions/cache@v4
+        with:
+          key: two-agents-${{ matrix.system }}-rust-1.95-${{ hashFiles('Cargo.toml', 'Cargo.lock') }}
+          restore-keys: two-agents-${{ matrix.system }}-rust-1.95-
+          path: |
+            ~/.cargo/registry
+            target/debug
       - uses: actions/setup-python@v6
         with: { python-version: "3.11" }
       - run: rustup default 1.95

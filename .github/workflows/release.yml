@@ -8,10 +8,17 @@ permissions:
   contents: read
 
 jobs:
+  tests:
+    uses: ./.github/workflows/ci.yml
+
+  # No cache here, so the published files come from the tagged source alone.
   linux:
     runs-on: ubuntu-24.04
+    timeout-minutes: 300
     steps:
       - uses: actions/checkout@v5
+        # .ci/released-program builds the oldest release from the history.
+        with: { fetch-depth: 0 }
       - name: Check that the tag names the version
         if: github.ref_type == 'tag'
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
@@ -19,22 +26,30 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none, micromamba-binary-path: /usr/local/bin/micromamba }
       - run: sudo env "PATH=$PATH" "RUSTUP_HOME=$HOME/.rustup" "CARGO_HOME=$HOME/.cargo" .ci/release
+      - if: failure()
+        run: sudo tar -czf logs.tar.gz --ignore-failed-read target/ci-logs target/test-logs
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with: { name: logs-release, path: logs.tar.gz, overwrite: true }
       - uses: actions/upload-artifact@v4
         with: { name: files-linux, path: target/artifacts/serfdom-*, overwrite: true }
 
   macos:
     runs-on: macos-latest
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
       - run: rustup default 1.95
       - run: release/build macos-arm64 macos-x86_64
+      - run: python3 -u tests/integration/two_agents.py target/aarch64-apple-darwin/dist/serf
       - uses: actions/upload-artifact@v4
         with: { name: files-macos, path: target/artifacts/serfdom-*, overwrite: true }
 
   publish:
     if: github.ref_type == 'tag'
-    needs: [linux, macos]
+    needs: [tests, linux, macos]
     runs-on: ubuntu-24.04
+    timeout-minutes: 15
     permissions: { contents: write }
     steps:
       - uses: actions/checkout@v5
@@ -48,6 +63,7 @@ jobs:
     needs: publish
     if: ${{ !contains(github.ref_name, '-') }}
     runs-on: ubuntu-24.04
+    timeout-minutes: 45
     permissions: { contents: read, pages: write, id-token: write }
     environment: github-pages
     concurrency: site
