@@ -19,8 +19,8 @@ use crate::serf::trust::TrustError;
 use crate::serf::trust::records::Need;
 use crate::serf::verifier::{Refusal, Verifier};
 use crate::swim::{
-    Address, CommandId, Instant, LoggedName, Name, Notice, Origin, Peer, Readers, Rng, Severity, Strain,
-    Suppressed, Topic, TopicLimiter, usual_room,
+    Address, CommandId, Instant, LoggedName, Name, Notice, Origin, Peer, Readers, Rng, Severity, Suppressed,
+    Topic, TopicLimiter, Workload, usual_room,
 };
 use crate::wire::Malformed;
 
@@ -56,8 +56,8 @@ pub(crate) struct Context {
     pub(crate) streams: Streams,
     /// What each message about shared values says of their cluster. Only the replica sets it.
     pub(crate) values_header: Header<'static>,
-    /// Which work to shed. Only the node sets it.
-    pub(crate) strain: Strain,
+    /// Only the node sets it.
+    pub(crate) workload: Workload,
     /// `None` without a credential.
     pub(crate) verifier: Option<Box<Verifier>>,
     datagrams: Vec<Datagram>,
@@ -84,7 +84,7 @@ impl Context {
             queues: Queues::default(),
             streams: Streams::default(),
             values_header: Header::default(),
-            strain: Strain::default(),
+            workload: Workload::default(),
             verifier,
             datagrams: Vec::new(),
             state_gossip: Vec::new(),

@@ -43,8 +43,8 @@ pub(crate) struct Lane {
     pub(crate) forwarded: usize,
     /// The number of lanes for a message that starts at this node. At most [`Lane::MAX`].
     pub(crate) own: usize,
-    /// Whether a message stays in the queue after its lanes, for its remaining transmissions.
-    pub(crate) has_repairs: bool,
+    /// Whether the recipient also gets the messages that came from it, as a sign that they have arrived.
+    pub(crate) is_echo: bool,
 }
 
 impl Lane {

@@ -62,7 +62,7 @@ pub struct Config {
     pub stream_timeout: Duration,
     /// Number of members that are asked to ping a member that does not answer.
     pub indirect_checks: usize,
-    /// Multiplier for the transmissions of each message: it is sent this many times ⌈log₁₀(n + 1)⌉.
+    /// Multiplier for the transmissions of each message: it is sent at most this many times ⌈log₁₀(n + 1)⌉, unless it seems lost.
     pub retransmit_mult: u32,
     /// Multiplier for the minimum duration of a suspicion: this × max(1, log₁₀ n) × [`Config::probe_interval`].
     pub suspicion_mult: u32,
@@ -88,12 +88,12 @@ pub struct Config {
     pub stream_ping_exempt: Vec<Name>,
     /// Exclusive upper limit of the health score (Lifeguard). A probe takes up to this many probe intervals.
     pub awareness_max_multiplier: u32,
-    /// Time between gossip rounds for the repeats of messages that pings and acks cannot carry. Zero disables gossip.
+    /// Time between the repeats of a message that a member may have missed. Zero disables gossip.
     pub gossip_interval: Duration,
     /// Minimum time between gossip rounds with new messages, which do not wait for
     /// [`Config::gossip_interval`]. A longer pause collects more messages in each datagram.
     pub gossip_pause: Duration,
-    /// Number of members to which a node passes on a new message, and to which each round of repeats goes.
+    /// A node passes on a new message to one member more than this. Each round of repairs goes to this many.
     pub gossip_nodes: usize,
     /// How long dead members still get gossip, so that they can refute. They are forgotten afterwards.
     pub gossip_to_the_dead: Duration,

@@ -110,14 +110,15 @@ pub trait Delegate {
         false
     }
 
-    /// Whether a member compares member lists while many members join.
+    /// Whether a member reads the digests of member lists.
     #[doc(hidden)]
     fn reads_list_digests(&self, member: &Identity) -> bool {
         false
     }
 
-    /// Whether this node is joining and has heard of peers, but has not merged a full state yet.
+    /// Never called.
     #[doc(hidden)]
+    #[deprecated(since = "0.4.0", note = "a joining node detects failures like any other")]
     fn awaits_first_state(&self) -> bool {
         false
     }
@@ -255,7 +256,7 @@ pub enum Notification<'a> {
     /// A member has answered a probe on a stream, but none of its datagrams.
     #[doc(hidden)]
     AnsweredOnlyByStream(&'a Member),
-    /// During a surge of joins, this node has merged the reply of this member to a push/pull.
+    /// Never reported.
     #[doc(hidden)]
     ExchangedInSurge { member: &'a Member, join: bool },
     /// The members of another site do not answer, apart from the exception. Repeated if that changes.

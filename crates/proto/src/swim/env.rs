@@ -9,10 +9,10 @@ use core::{fmt, mem};
 use crate::swim::command::{CommandId, Event, Outcome};
 use crate::swim::config::Config;
 use crate::swim::identity::Address;
-use crate::swim::load::Load;
 use crate::swim::log::{Notice, Severity, Topic, TopicLimiter};
 use crate::swim::machine::{Output, Reason, StreamId};
 use crate::swim::rng::Rng;
+use crate::swim::slack::Slack;
 use crate::swim::stats::Stats;
 use crate::swim::time::Instant;
 use crate::swim::time_map::TimeMap;
@@ -28,13 +28,16 @@ const PROBE_TIME_PART: u32 = 20;
 /// Later probe times are ignored, so that the probe time never stops at the end of its range. This is the year 2262.
 const PROBE_TIME_MAX: Instant = Instant::from_nanos(1 << 63);
 
+/// Work that can wait pauses for many times the slack, so that it leaves a busy host time for the work that cannot.
+const REST_SLACKS: u32 = 32;
+
 /// What every part may use.
 #[derive(Debug)]
 pub(crate) struct Env {
     pub(crate) rng: Rng,
     pub(crate) timers: TimeMap<Timer>,
     pub(crate) stats: Stats,
-    pub(crate) load: Load,
+    slack: Slack,
     config: Config,
     now: Instant,
     /// How far the [probe time](Env::probe_time) is ahead of `now`.
@@ -56,7 +59,7 @@ impl Env {
             rng,
             timers: TimeMap::default(),
             stats: Stats::default(),
-            load: Load::default(),
+            slack: Slack::default(),
             config,
             now,
             probe_lead: Duration::ZERO,
@@ -77,14 +80,25 @@ impl Env {
     }
 
     /// Measures how late the first deadline is, if it has passed.
-    pub(crate) fn measure_load(&mut self, members: usize) {
+    pub(crate) fn measure_slack(&mut self) {
         if let Some((due, _)) = self.timers.first().filter(|(due, _)| *due <= self.now) {
-            self.load.record(&self.config, members, self.now.since(due));
+            self.slack.record(&self.config, self.now, self.now.since(due));
         }
     }
 
-    pub(crate) fn review_load(&mut self, has_many_joins: bool) {
-        self.load.review(&self.config, self.now, has_many_joins);
+    /// See [`Slack`].
+    pub(crate) fn slack(&self) -> Duration {
+        self.slack.get()
+    }
+
+    /// How long a wait lasts that takes `base` on an idle machine.
+    pub(crate) fn wait(&self, base: Duration) -> Duration {
+        base.saturating_add(self.slack())
+    }
+
+    /// How much longer this node pauses between two pieces of work that can wait, such as repairs.
+    pub(crate) fn rest(&self) -> Duration {
+        self.slack().saturating_mul(REST_SLACKS).min(self.config.stream_timeout)
     }
 
     /// The time that selects the target of a probe. It follows the clock of the cluster that is furthest ahead. Each
@@ -138,9 +152,7 @@ impl Env {
         let mut now = self.now;
         if timer == Timer::ProbeTick {
             now = self.probe_time();
-            // Nodes that share a processor would delay each other's acks.
-            let window = if self.load.is_strained() { 0..100 } else { PROBE_WINDOW };
-            phase = (step * window.start + phase * (window.end - window.start)) / 100;
+            phase = (step * PROBE_WINDOW.start + phase * (PROBE_WINDOW.end - PROBE_WINDOW.start)) / 100;
         }
 
         let elapsed = (u128::from(now.as_nanos()) + step - phase) % step;

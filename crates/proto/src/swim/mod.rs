@@ -22,7 +22,7 @@
 //! | `dissemination` | the broadcast queue, gossip rounds, piggybacking |
 //! | `detector` | probes and health, crash checks, acks and relays, recovery |
 //! | `reachability` | inquiries, observations and verdicts on unreachable members |
-//! | `exchange` | streams and their limits, joins, push/pull |
+//! | `exchange` | streams and their limits, joins, push/pull, the repair of the member list |
 //! | `own_address` | where the cluster lists this node, whether peers reach it there, and its last move |
 //! | `pending` | commands that wait for a broadcast or an ack |
 //! | `contacts` | lost members and join addresses, and when to call them |
@@ -49,7 +49,6 @@ mod gossip;
 mod identity;
 mod limits;
 mod link;
-mod load;
 mod log;
 pub mod machine;
 mod member;
@@ -64,6 +63,7 @@ mod quota;
 mod reachability;
 mod rng;
 mod seeds;
+mod slack;
 mod stats;
 pub mod suspicion;
 mod time;
@@ -105,8 +105,8 @@ pub(crate) use contacts::{
 };
 pub(crate) use cx::Cx;
 pub(crate) use dissemination::fair_share::FairScheduler;
+pub(crate) use gossip::Workload;
 pub(crate) use link::sealer::usual_room;
-pub(crate) use load::{SMALL_CLUSTER, Strain};
 pub(crate) use log::TopicLimiter;
 pub(crate) use machine::EVENTS_KEPT;
 pub(crate) use members::sites::Place;

@@ -9,6 +9,9 @@ use core::time::Duration;
 use crate::swim::identity::Name;
 use crate::swim::time::Instant;
 
+/// Gossip may lose a refutation, so a node accuses the member directly this often, shortly before the timeout.
+const LAST_CALLS: u32 = 3;
+
 /// The suspicion of one member.
 ///
 /// ```
@@ -41,8 +44,9 @@ pub struct Suspicion {
     has_evidence: bool,
     /// The number of other members that are not suspected themselves, up to `k`.
     witnesses: u32,
-    /// How often this node has called the member after the timeout, and until when it waits for the answer.
-    last_calls: Option<(u8, Instant)>,
+    /// How often this node has called the member, and until when it waits for the last answer.
+    calls: u32,
+    answer_due: Instant,
 }
 
 impl Suspicion {
@@ -58,7 +62,8 @@ impl Suspicion {
             is_prolonged: false,
             has_evidence: false,
             witnesses: k,
-            last_calls: None,
+            calls: 0,
+            answer_due: now,
         }
     }
 
@@ -89,19 +94,31 @@ impl Suspicion {
         self.has_evidence
     }
 
-    pub(crate) fn last_calls(&self) -> u8 {
-        self.last_calls.map_or(0, |(count, _)| count)
+    /// Whether this node calls the member again before it declares it dead.
+    pub(crate) fn has_calls_left(&self) -> bool {
+        !self.has_evidence && self.calls < LAST_CALLS
     }
 
-    /// Counts a call after the timeout. The suspicion then ends at this time.
-    pub(crate) fn await_last_call(&mut self, until: Instant) {
-        self.last_calls = Some((self.last_calls() + 1, until));
+    pub(crate) fn skip_calls(&mut self) {
+        self.calls = LAST_CALLS;
+    }
+
+    pub(crate) fn record_call(&mut self, answer_due: Instant) {
+        self.calls += 1;
+        self.answer_due = answer_due;
+    }
+
+    /// When the next call is due, or else the death. The calls are this far apart, and end with the suspicion.
+    pub(crate) fn next_step(&self, pause: Duration) -> Instant {
+        if self.has_evidence {
+            return self.deadline();
+        }
+        self.answer_due.max(self.deadline() - pause.saturating_mul(LAST_CALLS - self.calls))
     }
 
     /// Starts the timeout anew. The confirmations stay.
     pub(crate) fn restart(&mut self, now: Instant) {
         self.began = now;
-        self.last_calls = None;
     }
 
     /// Whether this node has no evidence, and received its `last_answer` of any peer before the suspicion.
@@ -111,9 +128,6 @@ impl Suspicion {
 
     /// Returns when the suspicion times out, given the confirmations so far.
     pub fn deadline(&self) -> Instant {
-        if let Some((_, until)) = self.last_calls {
-            return until;
-        }
         match self.confirmations() {
             _ if self.is_prolonged => self.began + self.max.max(self.min),
             // If all peers refuse connections, the cause may be the firewall of this node.

@@ -33,15 +33,15 @@ pub(crate) enum Timer {
     /// The end of the pause that a member has announced.
     Pause(Slot),
     GossipTick,
-    /// A round for the repairs that probes have not carried in time.
-    LateRepairs,
+    /// A datagram of gossip has had no echo (`dissemination/repeats.rs`).
+    Repeat,
     /// The next urgent round, which does not wait for the gossip tick.
     UrgentGossip,
     PushPull,
-    /// The next digest of the member list (`exchange/surge.rs`).
-    SurgeDigest,
+    /// The next round of digests of the member list (`exchange/list_repair.rs`).
+    ListDigests,
     /// The push/pull with a peer whose digest has shown further members.
-    SurgePull,
+    ListPull,
     Verification,
     /// Nodes that claim the names of dead members may take them over (`detector/recovery.rs`).
     Claimants,
@@ -67,9 +67,9 @@ impl Timer {
             Self::Relay(_) | Self::Check(_) | Self::Ping(_) => Reason::Ack,
             Self::ProbeRepeat | Self::Inquiry(_) | Self::Observation(_) | Self::Sites => Reason::Ack,
             Self::Suspicion(_) | Self::Verdict(_) | Self::Pause(_) | Self::Claimants => Reason::Suspicion,
-            Self::GossipTick | Self::LateRepairs | Self::UrgentGossip => Reason::Gossip,
+            Self::GossipTick | Self::Repeat | Self::UrgentGossip => Reason::Gossip,
             Self::Introduction | Self::Move => Reason::Gossip,
-            Self::PushPull | Self::SurgeDigest | Self::SurgePull | Self::Step => Reason::PushPull,
+            Self::PushPull | Self::ListDigests | Self::ListPull | Self::Step => Reason::PushPull,
             Self::Stream(_) => Reason::Stream,
             Self::Command(_) | Self::JoinAgain(_) | Self::JoinRetry(_) => Reason::Command,
         }

@@ -384,10 +384,14 @@ impl<M: Machine + Debug> Testbed<M> {
         }
 
         let id = self.streams.take_accepted_id(at);
-        let reset = StreamEvent::Failed(ResetReason::ByPeer.to_string());
-        for event in [StreamEvent::Accepted { from }, StreamEvent::Data(&bytes), reset] {
+        for event in [StreamEvent::Accepted { from }, StreamEvent::Data(&bytes)] {
             self.input(at, Input::Stream { id, event });
         }
+        // A full state waits for a deadline, and would be dropped at the reset.
+        if self.hosts[at].is_due(self.now()) {
+            self.input(at, Input::Timeout);
+        }
+        self.input(at, Input::Stream { id, event: StreamEvent::Failed(ResetReason::ByPeer.to_string()) });
     }
 
     /// Calls `change` with a machine and the time of its clock, and then performs the outputs of the machine.

@@ -59,7 +59,7 @@ fn informed_within(sim: &mut Sim, time: Duration) -> BTreeSet<NodeIndex> {
 }
 
 #[test]
-fn each_kind_of_change_costs_a_member_about_three_datagrams() {
+fn each_kind_of_change_costs_a_member_about_four_datagrams() {
     for nodes in [20, 120] {
         let sim = &mut cluster(1, nodes);
         for (kind, command) in [event, query, tags, value, member_state].into_iter().enumerate() {
@@ -70,7 +70,7 @@ fn each_kind_of_change_costs_a_member_about_three_datagrams() {
             sim.run(8 * SECOND - 10 * MS);
             let of_probes = 8 * 2 * nodes as u64;
             let each = (sim.traffic.datagrams - before - of_probes) as f64 / nodes as f64;
-            assert!(each < 3.5, "kind {kind} costs {each} datagrams among {nodes} nodes");
+            assert!(each < 4.5, "kind {kind} costs {each} datagrams among {nodes} nodes");
             assert!(sim.nodes().all(|node| node.gossip().queued() + node.gauges().event_queue == 0));
         }
     }
@@ -89,12 +89,12 @@ fn event_and_query_reach_each_live_member_although_a_fault_has_just_begun() {
         sim.command(0, command);
 
         let live = (1..60).filter(|at| sim.is_up(*at)).collect();
-        assert_eq!(informed_within(sim, 4 * SECOND), live, "case {seed}");
+        assert_eq!(informed_within(sim, SECOND / 2), live, "case {seed}");
     }
 }
 
 #[test]
-fn nodes_that_have_noticed_loss_do_not_wait_for_probes() {
+fn nodes_that_have_noticed_loss_do_not_wait_for_repeats() {
     let sim = &mut cluster(3, 60);
     sim.network.link.loss = 0.25;
     sim.run(6 * SECOND);
@@ -105,7 +105,7 @@ fn nodes_that_have_noticed_loss_do_not_wait_for_probes() {
         late += 59 - informed_within(sim, 20 * MS).len();
         informed_within(sim, SECOND);
     }
-    // Three rings alone would leave about one in fifty to the probes.
+    // The rings alone would leave about one in two hundred to the repeats.
     assert!(late <= 1, "{late}");
 }
 
@@ -124,4 +124,26 @@ fn member_of_another_program_gets_no_query_from_before_its_join() {
         assert_eq!(sim.status(0, late), Status::Alive);
         assert_eq!(sim.node(late).unwrap().stats().queries, 0, "seed {seed}");
     }
+}
+
+#[test]
+fn members_of_another_program_get_a_leave_intent_long_before_the_gossip_layer_leaves() {
+    let mut sim = Sim::new(5);
+    for at in 0..40 {
+        sim.add(Config { protocol_version: if at == 0 { 5 } else { 2 }, ..Sim::lan(at) }).unwrap();
+    }
+    sim.introduce_all();
+    sim.run(5 * SECOND);
+    // HashiCorp's agents pass a message on only after a while.
+    sim.network.cuts = (1..40).flat_map(|from| (1..40).map(move |to| (from, to))).collect();
+
+    sim.command(0, |id| Command::Leave { id });
+    sim.run(MS);
+    assert!((1..40).all(|at| sim.status(at, 0) == Status::Leaving));
+    sim.network.cuts.clear();
+
+    sim.run(300 * MS);
+    assert!((1..40).all(|at| sim.status(at, 0) == Status::Leaving));
+    sim.run(200 * MS);
+    assert!((1..40).all(|at| sim.status(at, 0) == Status::Left));
 }

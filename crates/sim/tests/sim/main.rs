@@ -1,6 +1,7 @@
 //! Tests of the simulator, and of clusters in it.
 
 mod broadcasts;
+mod mass_starts;
 mod outages;
 mod overload;
 mod readiness;
@@ -9,7 +10,6 @@ mod seeds;
 mod simulator;
 mod sites;
 mod state;
-mod surges;
 mod testbed;
 mod trust;
 mod unreachable;

@@ -271,9 +271,9 @@ fn member_whose_link_has_returned_does_not_fail_at_a_node_that_missed_its_refuta
         let mut sim = Cluster::with(seed, &[1, 2, 4], distant(15 * MS), |_, _| {}).sim;
         sim.network.partitions.insert(4, 1);
         assert!(sim.until(4 * SECOND, STEP, |sim| sim.gossip_member(0, 4).unwrap().state == State::Suspect));
-        sim.run(2800 * MS);
+        sim.run(2500 * MS);
 
-        // The suspicion lasts 4 s. Node 0 receives nothing while the refutation spreads.
+        // The suspicion lasts 4 s, and its last calls end with it. Node 0 receives nothing while the refutation spreads.
         sim.network.heal();
         sim.network.cuts.extend((1..7).map(|from| (from, 0)));
         sim.run(SECOND);

@@ -1,7 +1,7 @@
 //! The first Lamport times of user events and queries that this node accepts.
 //!
 //! An attacker can replay recorded messages, so the first push/pull of a node decides which ones are new.
-//! Until then, a node that is about to join holds them all.
+//! Until then, a node holds them all if it is about to join, or has just started. It may have run them before a restart.
 //!
 //! ```text
 //!              a peer's push/pull                 first join of this node
@@ -103,11 +103,6 @@ impl Cutoff {
     /// Events of full states before this time are ignored.
     pub(crate) fn replay_start(&self) -> u64 {
         self.replay_start
-    }
-
-    /// Whether user events and queries of other nodes must wait, because this node has yet to join.
-    pub(crate) fn holds_messages(&self, config: &Config) -> bool {
-        config.awaits_join && self.stage == Stage::Undecided
     }
 
     /// Whether the decision rests on a state without any event, and no snapshot supports it.

@@ -20,7 +20,7 @@ impl Delegate for Layer {
             Notification::Left(member) if member.state == State::Left => {
                 self.member_gone(member, Cause::Left)
             }
-            Notification::Left(_) => {}
+            Notification::Left(_) | Notification::ExchangedInSurge { .. } => {}
             Notification::Unreachable { member, finding } => self.member_unreachable(&member.name, finding),
             Notification::Reachable(member) => self.member_answered(&member.name),
             Notification::SiteLost { site, exception } => self.site_lost(site, exception),
@@ -48,9 +48,6 @@ impl Delegate for Layer {
             Notification::LostUnconfirmed(member) => self.recovery.member_failed_unconfirmed(&member.name),
             Notification::AnsweredOnlyByStream(member) => {
                 self.replica.probed_by_stream(&mut self.cx, self.members.table(), &member.name);
-            }
-            Notification::ExchangedInSurge { member, join } => {
-                self.replica.exchanged_in_surge(&mut self.cx, self.members.table(), &member.name, join);
             }
             Notification::UnknownPeer(peer) => {
                 self.recovery.pinged_by_unknown_peer(&self.cx, self.members.table(), peer);
@@ -123,11 +120,6 @@ impl Delegate for Layer {
 
     fn reads_list_digests(&self, member: &Identity) -> bool {
         mark::has_lineage(&member.meta)
-    }
-
-    fn awaits_first_state(&self) -> bool {
-        let has_peers = self.members.table().len() > 1;
-        self.cx.config().awaits_join && has_peers && !self.recovery.first_state().is_merged()
     }
 
     fn probe_attachment(&mut self, target: &Identity) -> Option<Vec<u8>> {

@@ -28,10 +28,6 @@ impl Layer {
     pub(super) fn member_joined(&mut self, member: &swim::Member) {
         let name = member.name.as_bytes();
         self.recovery.member_alive(&mut self.cx, &member.identity);
-        // HashiCorp's agent runs every query that reaches it, also one from before its join.
-        if !mark::has_state(&member.meta) {
-            self.cx.queues.end_query_repeats();
-        }
 
         if self.members.table().get(name).is_none()
             && let Some(removal) = self.members.make_room(self.cx.config())

@@ -5,9 +5,8 @@ use crate::serf::delivery::duplicates::Delivery;
 use crate::serf::events::{self, check_length};
 use crate::serf::extension::{self, Header};
 use crate::serf::keys::operation::KeyOperation;
-use crate::serf::member::Status;
 use crate::serf::members::intents::IntentSource;
-use crate::serf::members::joins_in_surge;
+use crate::serf::members::is_join_withheld;
 use crate::serf::members::name_conflict;
 use crate::serf::message::Certificate;
 use crate::serf::output::broadcast::QueueKind;
@@ -61,10 +60,7 @@ impl Layer {
             }
             MessageKind::Join => {
                 let join = Join::read(reader)?;
-                // Each repeated join has an intent, which changes nothing about a member that is alive.
-                let table = self.members.table();
-                let is_dispensable = self.cx.strain.is_busy && table.status(join.node) == Status::Alive;
-                let is_withheld = is_dispensable || joins_in_surge(&self.cx, table, join.node);
+                let is_withheld = is_join_withheld(&self.cx, self.members.table(), join.node);
                 let is_new = self.members.apply_join(&mut self.cx, &join, IntentSource::Message);
                 (QueueKind::Intent, is_new && !is_withheld)
             }
@@ -163,9 +159,11 @@ impl Layer {
         true
     }
 
-    /// Holds a user event or a query of another node if this node has yet to join. Returns whether it did.
+    /// Holds a user event or a query of another node until a full state shows whether it is new. Returns whether it did.
     fn hold_if_early(&mut self, from: &Address, bytes: &[u8]) -> bool {
-        let is_early = self.cutoff.holds_messages(self.cx.config());
+        let expects_state =
+            self.cx.config().awaits_join || self.recovery.first_state().has_just_started(&self.cx);
+        let is_early = expects_state && !self.cutoff.is_decided();
         if is_early {
             self.early.hold(&mut self.cx, from, bytes);
         }

@@ -37,7 +37,6 @@ use crate::serf::config::Config;
 use crate::serf::context::Context;
 use crate::serf::event::{MemberChange, MemberEventKind};
 use crate::serf::lamport::{LamportClock, TRUSTED_MAX};
-use crate::serf::mark;
 use crate::serf::member::Status;
 use crate::serf::message::{Exchange, encode};
 use crate::serf::output::broadcast::QueueKind;
@@ -575,18 +574,11 @@ pub(crate) fn left_members<'a>(state: &PushPull<'a>) -> LeftMembers<'a> {
     left
 }
 
-/// Whether a member is one of very many that are joining. Full states and repairs then replace the gossip about it.
-pub(crate) fn joins_in_surge(cx: &Context, table: &Table, name: &[u8]) -> bool {
-    let is_joining = |record: &Record| match record.status() {
-        Status::Alive => cx.now().since(record.condition().since) < cx.config().gossip.stream_timeout,
-        // Its join intent refutes a leave.
-        Status::Leaving => false,
-        Status::None | Status::Failed | Status::Left => true,
-    };
-    cx.strain.is_surge
-        && table
-            .get(name)
-            .is_none_or(|record| mark::has_lineage(&record.identity().meta) && is_joining(record))
+/// Whether this node passes on nothing about the join of a member. Full states and repairs bring that instead.
+pub(crate) fn is_join_withheld(cx: &Context, table: &Table, name: &[u8]) -> bool {
+    // Other programs depend on gossip, and the join intent of a leaving member refutes its leave.
+    let can_wait = |record: &Record| record.reads_state() && record.status() != Status::Leaving;
+    cx.workload.withholds_joins && table.get(name).is_none_or(can_wait)
 }
 
 /// Whether the return of this member counts as a flap.

@@ -26,7 +26,7 @@ use crate::serf::events::NewEvent;
 use crate::serf::joins::{JoinRequest, Joiner};
 use crate::serf::layer::{Layer, LeaveRequest};
 use crate::serf::mark;
-use crate::serf::member::{Member, NodeState};
+use crate::serf::member::{Member, NodeState, Status};
 use crate::serf::members::table::{Record, Table};
 use crate::serf::queries::outgoing::Requester;
 use crate::serf::queries::{cluster_size, default_timeout};
@@ -470,10 +470,6 @@ impl Node {
                 self.cx_mut().complete(id, Outcome::Ok);
             }
             Command::ChangeKeys { id, change } => {
-                // The new key may be that of the other side of a partition, which must not run the key queries of this side.
-                if matches!(change, swim::KeyChange::Use(_)) {
-                    self.cx_mut().queues.end_query_repeats();
-                }
                 let result = self.gossip.change_keyring(change);
                 self.report_result(id, result.map_err(|error| Failure::Gossip(error.into())));
             }
@@ -542,11 +538,22 @@ impl Node {
                 let intent = self.layer.declare_leave(&request);
                 if self.table().has_alive_peers(self.name()) && self.fits_in_datagram(&intent) {
                     self.start_broadcast(Task::LeaveIntent, &intent);
+                    self.tell_other_programs(&intent);
                 } else {
                     self.leave.end_intent();
                 }
             }
         }
+    }
+
+    /// Sends the leave intent directly to each member without the mark, because their gossip may miss some.
+    fn tell_other_programs(&mut self, intent: &[u8]) {
+        let others = self.table().with_status(Status::Alive).filter(|record| !record.reads_state());
+        let peers: Vec<Peer> = others.map(Record::to_peer).collect();
+        if !peers.is_empty() {
+            self.leave.await_other_programs(self.layer.context());
+        }
+        peers.into_iter().for_each(|peer| self.cx_mut().send(peer, intent.to_vec()));
     }
 
     fn end_leave_if_complete(&mut self) {
@@ -764,8 +771,8 @@ impl Node {
 
     /// The next deadline of the Serf layer.
     fn next_deadline(&self) -> Option<Deadline> {
-        let responses = self.leave.awaits_responses_until(self.cx(), self.layer.requests());
-        let leave = responses.or_else(|| self.leave.next_deadline(self.cx()));
+        let wait = self.leave.waits_until(self.cx(), self.layer.requests());
+        let leave = wait.or_else(|| self.leave.next_deadline(self.cx()));
         let next_task = self.tasks.next_timeout().into_iter().chain(leave).min();
         self.layer.next_deadline(next_task)
     }
@@ -804,7 +811,7 @@ impl Node {
             return;
         }
 
-        self.cx_mut().strain = self.gossip.strain(self.cx().now());
+        self.cx_mut().workload = self.gossip.workload();
         self.end_leave_if_complete();
         if let Some(winner) = self.layer.begin_winner_ping() {
             self.start_bare_ping(Task::PingWinner, winner);
@@ -826,7 +833,7 @@ impl Node {
         }
         // Peers fetch nothing from a member that has left, and stop waiting for its responses.
         if !self.layer.replica().is_handing_over()
-            && self.leave.awaits_responses_until(self.cx(), self.layer.requests()).is_none()
+            && self.leave.waits_until(self.cx(), self.layer.requests()).is_none()
             && self.leave.take_intent_end()
         {
             self.start_gossip_leave();
@@ -852,7 +859,6 @@ impl Machine for Node {
 
     fn handle(&mut self, now: Instant, input: Input<'_, Command>) {
         self.cx_mut().set_now(now);
-        self.cx_mut().strain = self.gossip.strain(now);
 
         let is_timeout = matches!(input, Input::Timeout);
         match input {

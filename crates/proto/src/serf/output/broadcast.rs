@@ -34,10 +34,13 @@ impl QueueKind {
     const ALL: [Self; 6] =
         [Self::OwnIntent, Self::Intent, Self::OwnQuery, Self::Query, Self::OwnEvent, Self::Event];
 
-    fn order(self) -> Order {
+    /// An event or a query runs handlers, so a late repair is worse than none.
+    fn new_queue(self) -> TransmitQueue {
         match self {
-            Self::OwnIntent | Self::Intent => Order::NewestFirst,
-            Self::OwnQuery | Self::Query | Self::OwnEvent | Self::Event => Order::OldestFirst,
+            Self::OwnIntent | Self::Intent => TransmitQueue::new(Order::NewestFirst),
+            Self::OwnQuery | Self::Query | Self::OwnEvent | Self::Event => {
+                TransmitQueue::without_repairs(Order::OldestFirst)
+            }
         }
     }
 }
@@ -55,7 +58,7 @@ pub(crate) struct Queues {
 impl Default for Queues {
     fn default() -> Self {
         Self {
-            queues: QueueKind::ALL.map(|kind| TransmitQueue::new(kind.order())),
+            queues: QueueKind::ALL.map(QueueKind::new_queue),
             fair_share: FairScheduler::default(),
             room: 0,
             next_check: None,
@@ -101,16 +104,6 @@ impl Queues {
     /// Shortens a queue to `max` messages, and returns how many were dropped.
     pub(crate) fn prune(&mut self, queue: QueueKind, max: usize) -> usize {
         self.queues[queue as usize].prune(max)
-    }
-
-    /// Drops the queries that have been passed on, and only wait to be repeated.
-    pub(crate) fn end_query_repeats(&mut self) {
-        for kind in [QueueKind::OwnQuery, QueueKind::Query] {
-            let queue = &mut self.queues[kind as usize];
-            while queue.backlog(0).bytes > queue.backlog(0).urgent {
-                queue.prune(queue.len() - 1);
-            }
-        }
     }
 
     /// Fills a datagram for `to`. This node's own intents go first. The other queues share the remaining

@@ -78,8 +78,12 @@ impl FirstState {
     }
 
     pub(super) fn begin_settling(&mut self, cx: &Context) {
-        let intervals = cx.config().gossip.probe_interval.min(SETTLING_MAX).mul_f64(SETTLING_INTERVALS);
-        self.settles_at = Some(cx.now() + intervals.clamp(SETTLING_MIN, SETTLING_MAX));
+        self.settles_at = Some(cx.now() + settling_time(cx));
+    }
+
+    /// Whether former peers may not have revealed themselves yet.
+    pub(crate) fn has_just_started(&self, cx: &Context) -> bool {
+        cx.now() < self.started + settling_time(cx)
     }
 
     /// The end of the wait for former peers. A node that a peer has recognized needs none.
@@ -162,9 +166,7 @@ impl FirstState {
             || self.is_stale
             || (!self.has_second_state && self.is_outgrown(cx, table, cutoff));
         let has_source = self.unknown_peer.is_some() || (needs_state && table.has_alive_peers(cx.name()));
-        // A surge has its own push/pulls.
-        let is_covered = cx.strain.is_surge && self.is_merged() && !self.is_stale;
-        if !has_source || is_covered || cx.strain.has_large_state || !cx.is_probing() {
+        if !has_source || cx.workload.has_large_state || !cx.is_probing() {
             self.next_fetch = None;
             return;
         }
@@ -214,4 +216,9 @@ mod tests {
         first.schedule_fetch(cx, members.table(), &cutoff, Duration::ZERO);
         assert!(first.has_rejoined() && first.next_fetch().is_none());
     }
+}
+
+fn settling_time(cx: &Context) -> Duration {
+    let intervals = cx.config().gossip.probe_interval.min(SETTLING_MAX).mul_f64(SETTLING_INTERVALS);
+    intervals.clamp(SETTLING_MIN, SETTLING_MAX)
 }

@@ -16,7 +16,6 @@ mod rejoin;
 mod silent_members;
 
 use alloc::vec::Vec;
-use core::iter;
 use core::time::Duration;
 
 use self::early_joiners::EarlyJoiners;
@@ -301,10 +300,7 @@ impl Recovery {
 
     /// Returns the next call to begin, or report to pass on.
     pub(crate) fn take_step(&mut self, cx: &mut Context) -> Option<Step> {
-        // Members that return in a surge stay listed as failed for a while, and each ack would start a push/pull.
-        let is_covered =
-            |step: &Step| cx.strain.is_growing && matches!(step, Step::Ping(Callee { list: None, .. }));
-        let step = iter::from_fn(|| self.contacts.take_step()).find(|step| !is_covered(step))?;
+        let step = self.contacts.take_step()?;
         if let Step::Reconnect { peer, is_routine } = &step {
             cx.stats.reconnects += 1;
             let severity = if *is_routine { Severity::Debug } else { Severity::Info };

@@ -44,8 +44,7 @@ messages! {
         /// For a recipient that still has the sender's former cluster ID: that ID, and the floor that goes with it.
         pub(super) former: u64 = O if is_set,
         pub(super) former_floor: u64 = L if is_set,
-        /// Whether the sender and the recipient have just exchanged their members.
-        pub(super) follows_push_pull: bool = J if is_set,
+        // Older releases send the key `J`, so it cannot get another meaning.
     }
 
     /// An [`Entry`]: the body of the kinds `Entry` and `Copy`, and the element of a page.

@@ -12,6 +12,8 @@ use crate::serf::persistence::Persistence;
 use crate::serf::requests::Requests;
 use crate::swim::{CommandId, Instant, Severity};
 
+const HEAD_START_INTERVALS: u32 = 2;
+
 /// Why a leave is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaveEnd {
@@ -26,6 +28,8 @@ pub(crate) struct PendingLeave {
     commands: Vec<CommandId>,
     /// Whether the leave intent has spread, and the gossip layer has yet to leave.
     has_intent_ended: bool,
+    /// The gossip layer does not leave before this time.
+    earliest: Instant,
     /// Open requests can delay the leave until then.
     responses_due: Instant,
     /// When the propagation delay is over. None until it begins.
@@ -42,9 +46,16 @@ impl PendingLeave {
         self.responses_due = cx.now() + cx.config().broadcast_timeout;
     }
 
-    /// `None` unless the leave waits for responses of this node.
-    pub(crate) fn awaits_responses_until(&self, cx: &Context, requests: &Requests) -> Option<Instant> {
-        let end = requests.answered_at().unwrap_or(self.responses_due).min(self.responses_due);
+    /// Gives the intent a head start. HashiCorp's agents take a member for failed if its gossip layer leaves before they have
+    /// the intent, and they pass messages on only once in each gossip interval.
+    pub(crate) fn await_other_programs(&mut self, cx: &Context) {
+        self.earliest = cx.now() + cx.config().gossip.gossip_interval.saturating_mul(HEAD_START_INTERVALS);
+    }
+
+    /// `None` unless the gossip layer waits for that head start, or for responses of this node.
+    pub(crate) fn waits_until(&self, cx: &Context, requests: &Requests) -> Option<Instant> {
+        let responses_end = requests.answered_at().unwrap_or(self.responses_due).min(self.responses_due);
+        let end = responses_end.max(self.earliest);
         (self.has_intent_ended && end > cx.now()).then_some(end)
     }
 

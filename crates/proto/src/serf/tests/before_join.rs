@@ -175,8 +175,12 @@ fn held_messages_are_bounded_and_oldest_are_dropped() {
 }
 
 #[test]
-fn node_that_awaits_no_join_accepts_messages_immediately() {
+fn node_that_awaits_no_join_holds_messages_only_right_after_its_start() {
     let mut bench = Bench::with(fresh(false));
-    bench.message(&event(9, "now", None));
+    bench.message(&event(9, "perhaps run before the restart", None));
+    assert_eq!(bench.delivered(), [""; 0]);
+
+    bench.wait(core::time::Duration::from_secs(2));
+    bench.message(&event(10, "now", None));
     assert_eq!(bench.delivered(), ["now"]);
 }

@@ -128,7 +128,7 @@ impl CrashChecks {
         let config = env.config();
         let mut pings = Pings::of(ping_of(config, member, seq));
         if answers_streams(config, member) {
-            pings.dial(member, seq, env.now() + config.probe_timeout);
+            pings.dial(member, seq, env.now() + env.wait(config.probe_timeout));
         }
         Some((seq, pings))
     }
@@ -180,7 +180,7 @@ impl CrashChecks {
             return evidence(members, slot, &check);
         }
 
-        let end = check.began + env.config().probe_timeout;
+        let end = check.began + env.wait(env.config().probe_timeout);
         if env.now() < end {
             env.timers.set(Timer::Check(seq), end);
             self.checks.insert(seq, check);

@@ -51,7 +51,7 @@ const NACK_SINCE: u8 = 4;
 const REPEATS_MAX: u32 = 8;
 /// The repetition with which the inquiry begins. The first one makes up for most lost packets.
 const INQUIRY_REPEAT: u32 = 2;
-/// A probe of a distant member lasts this many round trips: one for the ping, and two for the stream.
+/// A probe lasts this many round trips: one for the ping, and two for the stream. Each may take the slack too.
 const TRAVELS: u32 = 3;
 
 /// Runs one probe at a time, and keeps the health score of the local node.
@@ -99,7 +99,6 @@ struct Probe {
     stream_answered: bool,
     /// Whether the host of the target has accepted or refused a connection.
     has_host_answered: bool,
-    is_refused: bool,
     /// An ack for the target came from a peer whose certificate does not carry the target's name.
     has_relayed_ack: bool,
     /// Another node has the address now, and would log each ping.
@@ -191,7 +190,7 @@ impl Prober {
 
     /// Sets the probe tick while other members are known, and cancels it otherwise.
     pub(crate) fn schedule(&self, env: &mut Env, members: &Members) {
-        let interval = env.load.probe_interval(env.config());
+        let interval = env.config().probe_interval;
         if members.known() > 1 && !interval.is_zero() {
             env.set_tick(Timer::ProbeTick, interval);
         } else {
@@ -250,20 +249,18 @@ impl Prober {
         }
 
         let sent = env.now();
-        let Waits { ack: ack_wait, travel } = round_trips
-            .waits(env.config(), view.members(), target)
-            .with_load(env.load.answer_time(env.config()));
-        let dial_at = sent + first_wait(env.config()).max(travel);
-        // Under load most late members are only busy. The dial shows that, before other members are put to work.
-        let dial_time = env.load.answer_time(env.config()) / 2;
-        let timeout = sent + env.config().probe_timeout.max(travel) + dial_time;
-        let deadline = sent + interval.max(travel.saturating_mul(TRAVELS));
+        let Waits { ack, travel } = round_trips.waits(env.config(), view.members(), target);
+        let ack_wait = env.wait(ack);
+        let dial_at = sent + env.wait(first_wait(env.config()).max(travel));
+        let timeout = sent + env.wait(env.config().probe_timeout.max(travel));
+        let deadline =
+            sent + interval.max(travel.saturating_mul(TRAVELS)) + env.slack().saturating_mul(TRAVELS);
         let is_dial_in_time = (dial_at < timeout || !travel.is_zero()) && dial_at < deadline;
         if is_dial_in_time && answers_streams(env.config(), member) {
             env.timers.set(Timer::ProbeUnanswered, dial_at);
         }
         if env.config().observers > 0 && !ack_wait.is_zero() && sent + ack_wait < deadline {
-            env.timers.set(Timer::ProbeRepeat, sent + ack_wait + dial_time);
+            env.timers.set(Timer::ProbeRepeat, sent + ack_wait);
         }
         if timeout < deadline {
             env.timers.set(Timer::ProbeTimeout, timeout);
@@ -288,7 +285,6 @@ impl Prober {
             stream: None,
             stream_answered: false,
             has_host_answered: false,
-            is_refused: false,
             has_relayed_ack: false,
             has_found_other_node: false,
         });
@@ -331,11 +327,6 @@ impl Prober {
         }
     }
 
-    /// Whether the stream ping of the running probe has connected, and still waits for its answer.
-    pub(crate) fn is_connected(&self) -> bool {
-        self.probe.as_ref().is_some_and(|it| it.has_host_answered && it.stream.is_some())
-    }
-
     /// The stream ping for a target that has not sent an ack within [`first_wait`].
     pub(crate) fn stream_ping(&self, members: &Members) -> Option<StreamPing> {
         let probe = self.probe.as_ref()?;
@@ -356,8 +347,7 @@ impl Prober {
         {
             probe.stream = None;
             probe.stream_answered |= result.is_ok();
-            probe.is_refused |= matches!(result, Err(ExchangeError::ConnectionRefused(_)));
-            probe.has_host_answered |= probe.is_refused;
+            probe.has_host_answered |= matches!(result, Err(ExchangeError::ConnectionRefused(_)));
             probe.has_found_other_node |= *result == Err(ExchangeError::Closed);
         }
     }
@@ -438,14 +428,6 @@ impl Prober {
             end.round_trip = Some(rtt);
         }
         end
-    }
-
-    /// Ends the probe without a result, unless its stream has had one.
-    pub(crate) fn excuse_silence(&mut self, env: &mut Env) -> Option<ProbeEnd> {
-        let probe =
-            self.probe.take_if(|it| !(it.stream_answered || it.is_refused || it.has_found_other_node))?;
-        env.stats.failed_probes += 1;
-        Some(self.finish(env, &probe, 0))
     }
 
     /// Ends the probe without an ack. The target is unreachable, unless it answered the stream ping.

@@ -37,13 +37,6 @@ pub(crate) struct Waits {
     pub(crate) travel: Duration,
 }
 
-impl Waits {
-    /// The waits of a node whose load adds this margin.
-    pub(crate) fn with_load(self, margin: Duration) -> Self {
-        Self { ack: self.ack.max(margin), travel: self.travel.max(margin) }
-    }
-}
-
 impl Times {
     fn new(time: Duration) -> Self {
         Self { expected: None, recent: [time; 2] }

@@ -9,6 +9,7 @@ use crate::swim::cx::Cx;
 use crate::swim::dissemination::fair_share::FairScheduler;
 use crate::swim::dissemination::pacing::Pacer;
 use crate::swim::dissemination::queue::{Order, TransmitQueue, retransmit_limit, urgent_transmissions};
+use crate::swim::dissemination::repeats::Repeats;
 use crate::swim::dissemination::route::{Route, Standing};
 use crate::swim::env::Env;
 use crate::swim::identity::{Address, Name, Peer};
@@ -22,6 +23,7 @@ use crate::swim::message::Broadcast;
 use crate::swim::origin::Origin;
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
+use crate::wire::swim::Kind;
 
 /// Overhead of a message of the layer above, in bytes. It has a type byte.
 const USER_OVERHEAD: usize = PART_OVERHEAD + 1;
@@ -45,6 +47,7 @@ pub(crate) struct Disseminator {
     selective: [TransmitQueue; Readers::ALL.len()],
     fair_share: FairScheduler<QUEUES>,
     pacer: Pacer,
+    repeats: Repeats,
     /// Position of the next gossip recipient in the walk through the members.
     cursor: usize,
     /// When the last lost datagram no longer counts.
@@ -90,11 +93,12 @@ impl Disseminator {
         Self {
             queue: TransmitQueue::default(),
             selective: Readers::ALL.map(|readers| match readers {
-                Readers::Reports => TransmitQueue::new(Order::NewestFirst),
-                Readers::State | Readers::Parts => TransmitQueue::new(Order::OldestFirst),
+                Readers::Reports => TransmitQueue::without_repairs(Order::NewestFirst),
+                Readers::State | Readers::Parts => TransmitQueue::without_repairs(Order::OldestFirst),
             }),
             fair_share: FairScheduler::default(),
             pacer: Pacer::default(),
+            repeats: Repeats::default(),
             cursor: env.rng.next_u32() as usize,
             lossy_until: Instant::ZERO,
             parts: Parts::default(),
@@ -103,20 +107,42 @@ impl Disseminator {
 
     /// Records that a live member has answered a probe only at the second attempt.
     pub(crate) fn record_loss(&mut self, env: &Env) {
-        // Overloaded nodes drop datagrams too, and more gossip would add to their load.
-        if !env.load.is_strained() {
-            self.lossy_until = env.now() + env.config().probe_interval.saturating_mul(LOSS_INTERVALS);
+        self.lossy_until = env.now() + env.config().probe_interval.saturating_mul(LOSS_INTERVALS);
+    }
+
+    /// Records that a peer has sent a datagram of gossip.
+    pub(crate) fn record_gossip(&mut self, env: &mut Env, view: &View, from: &Address) {
+        for direction in RingDirection::BOTH {
+            if neighbour(view, direction).is_some_and(|slot| view.members()[slot].addr.same_socket(from)) {
+                self.repeats.record_echo(env, direction);
+            }
         }
+    }
+
+    /// Returns the datagram that is due to be repeated, and its recipients: both neighbours, and further members. Other
+    /// programs get no repeats, because they run a query again if they have restarted meanwhile.
+    pub(crate) fn take_repeat(
+        &mut self,
+        env: &mut Env,
+        cx: &Cx<'_>,
+        view: &View,
+        reach: &dyn Fn(Slot) -> Reach,
+    ) -> Option<(Parts, Vec<Slot>)> {
+        let parts = self.repeats.take_due(env)?;
+        let route = Route::new(view, 1, width(env, view) + 2, &mut self.cursor, &|slot, member| {
+            let is_recipient = echoes(cx, member) && reach(slot) == Reach::Reachable;
+            if is_recipient { Standing::Quick } else { Standing::Excluded }
+        });
+        Some((parts, route.lanes))
+    }
+
+    pub(crate) fn drop_repeats(&mut self, env: &mut Env) {
+        self.repeats.clear(env);
     }
 
     /// The number of queued membership changes.
     pub(crate) fn queued(&self) -> usize {
         self.queue.len()
-    }
-
-    /// The size of the membership changes with urgent transmissions left, in bytes.
-    pub(crate) fn urgent_changes_size(&self) -> usize {
-        self.queue.backlog(PART_OVERHEAD).urgent
     }
 
     /// Queues a message about a node, in place of an older one. A message that fits into no gossip datagram
@@ -190,36 +216,26 @@ impl Disseminator {
         self.queue.finished()
     }
 
-    /// Sets the timers of the gossip rounds, or cancels them. Returns true if messages for all members are being sent.
-    pub(crate) fn schedule(&mut self, env: &mut Env, cx: &Cx<'_>, view: &View) -> bool {
+    /// Sets the timers of the gossip rounds, or cancels them.
+    pub(crate) fn schedule(&mut self, env: &mut Env, cx: &Cx<'_>, view: &View) {
         // Only the messages of `keep_urgent` can exceed one for each member.
         self.queue.prune(view.members().known());
 
         if !self.has_any_messages(cx) || !can_gossip(env, view) {
             self.selective.iter_mut().for_each(|queue| _ = queue.prune(0));
-            for timer in [Timer::GossipTick, Timer::LateRepairs, Timer::UrgentGossip] {
-                env.timers.cancel(timer);
-            }
-            return false;
+            env.timers.cancel(Timer::GossipTick);
+            env.timers.cancel(Timer::UrgentGossip);
+            return;
         }
 
-        let has_broadcasts = self.has_broadcasts(cx);
-        if has_broadcasts && (self.repairs_fill_a_datagram(env, cx) || !probes_carry_repairs(env, view)) {
-            env.set_tick(Timer::GossipTick, env.load.pause(env.config(), env.config().gossip_interval));
+        if self.has_broadcasts(cx)
+            && (self.repairs_fill_a_datagram(env, cx) || !probes_carry_repairs(env, view))
+        {
+            env.set_tick(Timer::GossipTick, env.wait(env.config().gossip_interval));
         } else {
             env.timers.cancel(Timer::GossipTick);
         }
-
-        // Probes may find no recipient for a message, such as when only its origin answers.
-        if !has_broadcasts || !probes_carry_repairs(env, view) {
-            env.timers.cancel(Timer::LateRepairs);
-        } else if env.timers.get(&Timer::LateRepairs).is_none() {
-            let wait = env.config().probe_interval.saturating_mul(transmissions(env, view));
-            env.set_timer(Timer::LateRepairs, wait);
-        }
-
         self.schedule_urgent_round(env, cx);
-        has_broadcasts
     }
 
     /// Schedules the next urgent round if a message has urgent transmissions left.
@@ -229,11 +245,9 @@ impl Disseminator {
             return env.timers.cancel(Timer::UrgentGossip);
         }
 
-        // Membership changes do not wait for credit. If the queue never empties, some members miss a join
-        // until the next push/pull.
         let config = env.config();
-        let pause = env.load.pause(config, config.gossip_pause);
-        let due = if self.urgent_changes_size() == 0 && urgent < config.packet_size {
+        let pause = env.wait(config.gossip_pause);
+        let due = if urgent < config.packet_size {
             self.pacer.next_round_with_credit(pause)
         } else {
             self.pacer.next_round(pause)
@@ -301,19 +315,14 @@ impl Disseminator {
         });
         // The messages of a node that is cut off must end their urgent phase too, so all of its copies count.
         if route.lanes.is_empty() {
-            let neighbour = view.members().neighbours(view.me(), RingDirection::Forwards).next();
-            for slot in route.passed_over.into_iter().chain(neighbour) {
+            for slot in route.passed_over.into_iter().chain(neighbour(view, RingDirection::Forwards)) {
                 add_target(targets, view, slot, &[CHANGES, USER], Some(Phase::Urgent), None);
             }
             return;
         }
 
-        // Under load the ticks cannot send all repairs, so these also fill the rest of the datagrams to the successors.
-        let has_many_repairs = self.repairs_fill_a_datagram(env, cx);
-        for (slot, lane) in route.recipients(true) {
-            let is_successor = lane.index.is_some_and(|index| index < lane.forwarded);
-            let phase = if has_many_repairs && is_successor { None } else { Some(Phase::Urgent) };
-            add_target(targets, view, slot, &[CHANGES, USER], phase, Some(lane));
+        for (slot, lane) in route.recipients() {
+            add_target(targets, view, slot, &[CHANGES, USER], Some(Phase::Urgent), Some(lane));
         }
     }
 
@@ -340,14 +349,14 @@ impl Disseminator {
         if route.lanes.is_empty() {
             self.selective[readers as usize].prune(0);
         }
-        for (slot, lane) in route.recipients(false) {
+        for (slot, lane) in route.recipients() {
             add_target(targets, view, slot, &[USER + 1 + readers as usize], Some(Phase::Urgent), Some(lane));
         }
     }
 
     fn route(&mut self, env: &Env, view: &View, standing: &dyn Fn(Slot, &Member) -> Standing) -> Route {
-        let width = urgent_transmissions(transmissions(env, view)) as usize;
-        let mut route = Route::new(view, env.config().gossip_nodes, width, &mut self.cursor, standing);
+        let mut route =
+            Route::new(view, env.config().gossip_nodes, width(env, view), &mut self.cursor, standing);
         if env.now() < self.lossy_until {
             route.forwarded = route.lanes.len();
         }
@@ -358,7 +367,7 @@ impl Disseminator {
     /// left.
     pub(crate) fn next_datagram(
         &mut self,
-        env: &Env,
+        env: &mut Env,
         cx: &mut Cx<'_>,
         view: &View,
         link: &Link,
@@ -377,6 +386,16 @@ impl Disseminator {
 
         self.parts.clear();
         self.add_broadcasts(cx, &terms, waiting, room, transmissions(env, view));
+
+        // Each message travels on the first lane. Claims about members have their repairs instead.
+        let is_first_lane =
+            terms.iter().flatten().any(|to| to.lane.is_some_and(|lane| lane.index == Some(0)));
+        if is_first_lane && self.parts.iter().any(|message| message.first() == Some(&(Kind::User as u8))) {
+            let expects_echo = RingDirection::BOTH.map(|direction| {
+                neighbour(view, direction).is_some_and(|slot| echoes(cx, &view.members()[slot]))
+            });
+            self.repeats.record_sent(env, &self.parts, expects_echo);
+        }
         Some(GossipDatagram { to: member.peer(), parts: &self.parts, encoding })
     }
 
@@ -514,8 +533,21 @@ fn probes_carry_repairs(env: &Env, view: &View) -> bool {
 
 /// How often each message is sent.
 fn transmissions(env: &Env, view: &View) -> u32 {
-    let usual = retransmit_limit(env.config().retransmit_mult, view.members().known());
-    env.load.transmissions(env.config(), usual)
+    retransmit_limit(env.config().retransmit_mult, view.members().known())
+}
+
+/// The number of recipients if the rings alone are not enough.
+fn width(env: &Env, view: &View) -> usize {
+    urgent_transmissions(transmissions(env, view)) as usize
+}
+
+fn neighbour(view: &View, direction: RingDirection) -> Option<Slot> {
+    view.members().neighbours(view.me(), direction).next()
+}
+
+/// Whether a member reads every kind of message, and passes it on at once.
+fn echoes(cx: &Cx<'_>, member: &Member) -> bool {
+    member.state == State::Alive && cx.delegate.reads_parts(member)
 }
 
 /// `member` is the member at this address, if known.
@@ -571,7 +603,7 @@ mod tests {
             disseminator.begin_round(&env, &cx(&mut ()), &view, Phase::Urgent, &|_| Reach::Reachable);
         let mut recipients = BTreeSet::new();
         while let Some(datagram) =
-            disseminator.next_datagram(&env, &mut cx(&mut ()), &view, &link, &mut round)
+            disseminator.next_datagram(&mut env, &mut cx(&mut ()), &view, &link, &mut round)
         {
             assert_eq!(datagram.parts.single(), Some(&[4; 20][..]));
             recipients.insert(datagram.to.addr);

@@ -2,7 +2,7 @@
 //!
 //! After an idle period the first round starts at once. The next ones follow at intervals of
 //! [`crate::swim::Config::gossip_pause`]. Under sustained load, a credit limits the datagrams per second. A
-//! round without credit waits until its datagrams are full, unless it carries a membership change.
+//! round without credit waits until its datagrams are full.
 
 use core::time::Duration;
 

@@ -4,7 +4,7 @@
 //! A new message is urgent until it has travelled on each of its [lanes](Lane), or until other recipients have got
 //! [`urgent_transmissions`] of it. The remaining transmissions repair losses.
 //!
-//! A message is not sent back to the peer it came from, nor piggybacked twice in a row to the same peer.
+//! A message is not sent back to the peer it came from, except as an echo, nor piggybacked twice in a row to the same peer.
 //! Skipped sends do not count as transmissions. If no other peer is left, the message is finished.
 //!
 //! A message may have a subject: a newer message of the same subject replaces it. It may also have a waiter:
@@ -132,6 +132,8 @@ struct Selected {
 #[derive(Debug, Clone, Default)]
 pub struct TransmitQueue {
     order: Order,
+    /// Whether a message ends with its urgent transmissions.
+    skips_repairs: bool,
     /// The order holds only indexes, because a message changes its rank with each transmission.
     entries: Slab<Entry>,
     ranks: VecSet<Rank>,
@@ -162,6 +164,11 @@ impl TransmitQueue {
     /// Creates an empty queue.
     pub fn new(order: Order) -> Self {
         Self { order, ..Self::default() }
+    }
+
+    /// Creates an empty queue whose messages end with their urgent transmissions.
+    pub(crate) fn without_repairs(order: Order) -> Self {
+        Self { order, skips_repairs: true, ..Self::default() }
     }
 
     /// The number of queued messages.
@@ -280,7 +287,7 @@ impl TransmitQueue {
                 misfits += 1;
             } else if entry.is_skipped(to) {
                 skipped += 1;
-            } else if entry.came_from(to) {
+            } else if entry.came_from(to) && !to.lane.is_some_and(|lane| lane.is_echo && entry.is_urgent) {
                 selected.push(Selected { index, is_sent: false });
             } else {
                 room -= cost;
@@ -296,7 +303,8 @@ impl TransmitQueue {
             return self.finish(message.index);
         }
         if let Some(lane) = to.lane.filter(|_| self.entry(message.index).is_urgent) {
-            return self.complete_lane(message, lane, transmissions);
+            let counts = !self.entry(message.index).came_from(to);
+            return self.complete_lane(message.index, lane, counts, transmissions);
         }
 
         let entry = &mut self.entries[message.index as usize];
@@ -306,21 +314,23 @@ impl TransmitQueue {
 
         entry.piggybacked_to = if to.piggybacked { to.peer } else { Origin::UNKNOWN };
         let sent = entry.sent + 1;
-        if sent < transmissions {
+        let limit = if self.skips_repairs { urgent_transmissions(transmissions) } else { transmissions };
+        if sent < limit {
             self.set_sent(message.index, sent, transmissions);
         } else {
             self.finish(message.index);
         }
     }
 
-    /// Records that an urgent message has travelled on a lane. Its last lane ends the urgent phase.
-    fn complete_lane(&mut self, message: Selected, lane: Lane, transmissions: u32) {
-        let Some(index) = lane.index else { return };
-        self.unlink(message.index);
+    /// Records that an urgent message has travelled on a lane. Its last lane ends the urgent phase. The lane of its
+    /// origin `counts` as no transmission.
+    fn complete_lane(&mut self, index: u32, lane: Lane, counts: bool, transmissions: u32) {
+        let Some(number) = lane.index else { return };
+        self.unlink(index);
 
-        let entry = &mut self.entries[message.index as usize];
-        entry.sent += u32::from(message.is_sent);
-        entry.done_lanes |= 1 << index;
+        let entry = &mut self.entries[index as usize];
+        entry.sent += u32::from(counts);
+        entry.done_lanes |= 1 << number;
         if entry.open_lanes(lane) == 0 {
             // Nobody else has a message that starts here, so it repeats its lanes if they are few.
             entry.done_lanes = 0;
@@ -331,11 +341,11 @@ impl TransmitQueue {
             self.finished.extend(entry.waiter.take());
         }
 
-        let has_repairs = lane.has_repairs && !entry.is_detached;
+        let has_repairs = !self.skips_repairs && !entry.is_detached;
         let is_finished = entry.sent >= transmissions || !(entry.is_urgent || has_repairs);
-        self.link(message.index);
+        self.link(index);
         if is_finished {
-            self.finish(message.index);
+            self.finish(index);
         }
     }
 
@@ -505,7 +515,7 @@ mod tests {
     }
 
     fn take_on_lane(q: &mut TransmitQueue, index: Option<usize>, peer: Origin, limit: usize) -> Vec<u8> {
-        let lane = Some(Lane { index, forwarded: 3, own: 5, has_repairs: true });
+        let lane = Some(Lane { index, forwarded: 3, own: 5, is_echo: false });
         let to = Recipient { peer, phase: Some(Phase::Urgent), lane, ..Recipient::ANY };
         let mut got = vec![];
         q.take(to, 0, limit, 6, |m| got.push(m[0]));

@@ -1,8 +1,8 @@
 //! The recipients of an urgent round.
 //!
 //! Random gossip needs many repeats, because it picks some members often and others never. All members order each other on
-//! the same rings instead, and each sends to its successors. One ring reaches everybody. The others shorten the path to a
-//! logarithmic number of hops, and lead around lost datagrams and dead members.
+//! the same rings instead, and each sends to its successors. The first ring is used in both directions, so it reaches
+//! everybody although one link or one member is down. The others shorten the path to a logarithmic number of hops.
 
 use alloc::vec::Vec;
 
@@ -32,6 +32,8 @@ pub(super) struct Route {
     pub(super) lanes: Vec<Slot>,
     /// The number of lanes for the messages of other nodes.
     pub(super) forwarded: usize,
+    /// The neighbour in each direction, if it takes part in [echoes](super::repeats).
+    echoing: [Option<Slot>; 2],
 }
 
 impl Route {
@@ -47,17 +49,19 @@ impl Route {
         let standing_of = |slot| standing(slot, &members[slot]);
         let can_forward = |slot| matches!(standing_of(slot), Standing::Quick | Standing::Slow);
 
+        // A low limit of transmissions ends a message before its last lanes, so the most important ones come first.
         let mut route = Self::default();
-        for ring in 0..rings.min(Lane::MAX - 1) {
-            let is_candidate = |slot, _: &Member| !route.has(slot) && standing_of(slot) != Standing::Excluded;
-            let Some(next) = members.successor(me, ring, &is_candidate) else { break };
+        for direction in RingDirection::BOTH {
+            let next = route.add_successor(view, 0, direction, &standing_of);
+            route.echoing[direction as usize] = next.filter(|slot| standing_of(*slot) == Standing::Quick);
+        }
 
-            if can_forward(next) {
-                route.lanes.push(next);
-            } else {
-                let next_live = members.successor(me, ring, &|slot, _| !route.has(slot) && can_forward(slot));
-                route.lanes.extend(next_live);
-                route.passed_over.push(next);
+        // A slow member would break the first ring.
+        for direction in RingDirection::BOTH {
+            if route.echoing[direction as usize].is_none() {
+                let next =
+                    members.neighbours(me, direction).find(|slot| standing_of(*slot) == Standing::Quick);
+                route.lanes.extend(next.filter(|slot| !route.has(*slot)));
             }
         }
 
@@ -67,22 +71,51 @@ impl Route {
             route.lanes.extend(next.filter(|slot| !route.has(*slot)));
         }
 
+        for ring in 1..rings.min(Lane::MAX / 2) {
+            route.add_successor(view, ring, RingDirection::Forwards, &standing_of);
+        }
+
         let successors = route.lanes.len();
         let has_slow_successor = route.lanes.iter().any(|slot| standing_of(*slot) == Standing::Slow);
         let wanted = width.min(Lane::MAX).saturating_sub(successors);
         let further = members.walk(me, cursor, wanted, &|slot, _| !route.has(slot) && can_forward(slot));
         route.lanes.extend(further);
 
-        // A slow member breaks its ring, so this node also gossips at random.
+        // A slow member passes the message on late and at random, so this node gossips at random too.
         route.forwarded = if has_slow_successor { route.lanes.len() } else { successors };
         route
     }
 
+    /// Adds the next member on a ring that is no recipient yet, and returns it. A doubtful one is passed over.
+    fn add_successor(
+        &mut self,
+        view: &View,
+        ring: usize,
+        direction: RingDirection,
+        standing: &dyn Fn(Slot) -> Standing,
+    ) -> Option<Slot> {
+        let find = |route: &Self, fits: fn(Standing) -> bool| {
+            let is_candidate = |slot, _: &Member| !route.has(slot) && fits(standing(slot));
+            view.members().successor(view.me(), ring, direction, &is_candidate)
+        };
+
+        let mut next = find(self, |standing| standing != Standing::Excluded)?;
+        if standing(next) == Standing::Doubtful {
+            self.passed_over.push(next);
+            next = find(self, |standing| matches!(standing, Standing::Quick | Standing::Slow))?;
+        }
+        self.lanes.push(next);
+        Some(next)
+    }
+
     /// The recipients in their order. The copies come first, because the last lane ends the urgent phase of a message.
-    pub(super) fn recipients(&self, has_repairs: bool) -> impl Iterator<Item = (Slot, Lane)> {
-        let lane = move |index| Lane { index, forwarded: self.forwarded, own: self.lanes.len(), has_repairs };
-        let copies = self.passed_over.iter().map(move |slot| (*slot, lane(None)));
-        copies.chain(self.lanes.iter().enumerate().map(move |(index, slot)| (*slot, lane(Some(index)))))
+    pub(super) fn recipients(&self) -> impl Iterator<Item = (Slot, Lane)> {
+        let lane = move |slot, index| {
+            let is_echo = self.echoing.contains(&Some(slot));
+            (slot, Lane { index, forwarded: self.forwarded, own: self.lanes.len(), is_echo })
+        };
+        let copies = self.passed_over.iter().map(move |slot| lane(*slot, None));
+        copies.chain(self.lanes.iter().enumerate().map(move |(index, slot)| lane(*slot, Some(index))))
     }
 
     fn has(&self, slot: Slot) -> bool {
@@ -113,7 +146,7 @@ mod tests {
             let mut at = view.me();
             let mut visited = BTreeSet::new();
             while visited.insert(at) {
-                let next = members.successor(at, ring, &|_, _| true).unwrap();
+                let next = members.successor(at, ring, RingDirection::Forwards, &|_, _| true).unwrap();
                 links.insert((at, next));
                 at = next;
             }
@@ -126,11 +159,11 @@ mod tests {
     fn doubtful_successor_gets_a_copy_but_no_lane() {
         let view = view(&mut env(), 50);
         let calm = route(&view, &|_| Standing::Quick);
-        assert_eq!((calm.forwarded, calm.lanes.len(), calm.passed_over.len()), (3, 9, 0));
+        assert_eq!((calm.forwarded, calm.lanes.len(), calm.passed_over.len()), (4, 9, 0));
 
         let first = calm.lanes[0];
         let around = route(&view, &|slot| if slot == first { Standing::Doubtful } else { Standing::Quick });
-        assert_eq!((around.forwarded, around.passed_over), (3, Vec::from([first])));
+        assert_eq!((around.forwarded, around.passed_over), (4, Vec::from([first])));
         assert!(!around.lanes.contains(&first));
     }
 

@@ -2,8 +2,13 @@
 //!
 //! ```text
 //!   a peer dials:     Serving ──request──► Replying ──written──► closed
+//!                        └──a full state──► Waiting ──its turn──► Serving
 //!   this node dials:  Dialling ──connected──► Requesting ──reply, or a user message is written──► closed
 //! ```
+//!
+//! A peer that has closed its side has either given up, or only says that its request is complete. Nothing but a write tells
+//! which, because a closed socket answers it with a reset. So such a peer gets the first byte of its reply, and a moment later
+//! the rest. Its state is merged only if that write succeeds.
 //!
 //! A stream leaves the table when it ends, and its timer is cancelled. Events of a closed stream may still
 //! arrive, and are ignored.
@@ -16,6 +21,7 @@ use core::{fmt, mem};
 use crate::swim::certificate::PeerCertificate;
 use crate::swim::command::{CommandId, Failure, Outcome};
 use crate::swim::config::Config;
+use crate::swim::detector::ping::first_wait;
 use crate::swim::env::Env;
 use crate::swim::exchange::request::{Ended, IDENTIFY_SEQ, Purpose, Request};
 use crate::swim::exchange::stream_limit::{StreamLimit, Usage, stream_to_close};
@@ -52,6 +58,8 @@ struct Stream {
     reader: StreamReader,
     /// Whether the whole message of the peer has arrived, and is handled in steps.
     has_message: bool,
+    /// Whether the peer has closed its side after its message.
+    has_ended: bool,
     /// The peer. Its name is unknown if the peer dialled this node.
     peer: Peer,
     /// See [`Request::began`].
@@ -63,6 +71,10 @@ struct Stream {
 enum Role {
     /// A peer dialled this node, and its request is not complete yet.
     Serving,
+    /// The full state of the peer waits for its turn.
+    Waiting,
+    /// The peer has closed its side, and has been sent the first byte of the reply. This is the rest.
+    Testing(Vec<u8>),
     /// This node writes its reply. Then the stream is closed.
     Replying,
     /// This node dials, and sends this message once connected. It is empty for a push/pull.
@@ -83,6 +95,10 @@ pub(crate) struct Connected {
 }
 
 impl Stream {
+    fn new(role: Role, reader: StreamReader, peer: Peer, began: Instant) -> Self {
+        Self { role, reader, has_message: false, has_ended: false, peer, began, certificate: None }
+    }
+
     /// Whether the stream ends as soon as this node's message is written.
     fn ends_when_written(&self) -> bool {
         matches!(self.role, Role::Replying | Role::Requesting(Purpose::User(_) | Purpose::Bulk(_)))
@@ -99,7 +115,7 @@ impl Stream {
     fn usage(&self, id: StreamId, limit: StreamLimit) -> usize {
         match limit {
             StreamLimit::Streams => 1,
-            StreamLimit::Replies => usize::from(matches!(self.role, Role::Replying)),
+            StreamLimit::Replies => usize::from(matches!(self.role, Role::Testing(_) | Role::Replying)),
             StreamLimit::Bytes { receiver, more } if receiver == id => self.reader.buffered() + more,
             StreamLimit::Bytes { .. } => self.reader.buffered(),
         }
@@ -110,19 +126,26 @@ impl Streams {
     // Streams that this node dials.
 
     /// Dials a peer for a push/pull. `began` is the start of the whole exchange.
-    pub(crate) fn dial_push_pull(&mut self, env: &mut Env, peer: Peer, purpose: Purpose, began: Instant) {
+    pub(crate) fn dial_push_pull(
+        &mut self,
+        env: &mut Env,
+        peer: Peer,
+        purpose: Purpose,
+        began: Instant,
+    ) -> StreamId {
         env.stats.streams_dialled += 1;
         let role = Role::Dialling { purpose, message: Vec::new() };
-        self.dial(env, peer, role, began, default_deadline(env));
+        self.dial(env, peer, role, began, default_deadline(env))
     }
 
     /// Dials a peer of a join. If its name is known, a ping verifies the name before the push/pull.
     pub(crate) fn dial_for_join(&mut self, env: &mut Env, join: CommandId, peer: Peer) {
         if peer.name().is_empty() || env.config().disable_stream_pings {
-            return self.dial_push_pull(env, peer, Purpose::Join(join), env.now());
+            self.dial_push_pull(env, peer, Purpose::Join(join), env.now());
+        } else {
+            env.stats.streams_dialled += 1;
+            self.dial_ping(env, peer, Purpose::Identify(join), default_deadline(env));
         }
-        env.stats.streams_dialled += 1;
-        self.dial_ping(env, peer, Purpose::Identify(join), default_deadline(env));
     }
 
     /// Dials a peer for the ping that verifies a claim.
@@ -168,7 +191,7 @@ impl Streams {
         emit(env, id, StreamAction::Dial { to: peer.addr.clone(), node: peer.name.clone() });
 
         let reader = StreamReader::new(false);
-        self.open.insert(id, Stream { role, reader, has_message: false, peer, began, certificate: None });
+        self.open.insert(id, Stream::new(role, reader, peer, began));
         id
     }
 
@@ -216,15 +239,45 @@ impl Streams {
         }
 
         restart_timeout(env, id);
-        let stream = Stream {
-            role: Role::Serving,
-            reader: StreamReader::new(true),
-            has_message: false,
-            peer: Peer { addr: from, name: None },
-            began: env.now(),
-            certificate: None,
-        };
-        self.open.insert(id, stream);
+        let peer = Peer { addr: from, name: None };
+        self.open.insert(id, Stream::new(Role::Serving, StreamReader::new(true), peer, env.now()));
+    }
+
+    /// Lets a full state wait for its turn. That lasts at most half of the peer's timeout, so that no reply is built for a
+    /// peer that is about to give up. A joining peer then tries again.
+    pub(crate) fn queue(&mut self, env: &mut Env, id: StreamId, reader: StreamReader) {
+        if let Some(stream) = self.open.get_mut(&id) {
+            (stream.role, stream.reader) = (Role::Waiting, reader);
+            env.set_timer(Timer::Stream(id), env.config().stream_timeout / 2);
+        }
+    }
+
+    pub(crate) fn has_waiting(&self) -> bool {
+        self.open.values().any(|stream| matches!(stream.role, Role::Waiting))
+    }
+
+    /// Returns the oldest stream that waits.
+    pub(crate) fn admit_next(&mut self, env: &mut Env) -> Option<StreamId> {
+        let (id, stream) = self.open.iter_mut().find(|(_, stream)| matches!(stream.role, Role::Waiting))?;
+        stream.role = Role::Serving;
+        restart_timeout(env, *id);
+        Some(*id)
+    }
+
+    /// Removes the full state that a stream of a peer holds, and returns it with the peer's address.
+    pub(crate) fn take_state(&mut self, id: StreamId) -> Option<(Address, StreamReader)> {
+        let stream = self.open.get_mut(&id).filter(|stream| stream.reader.message().is_some())?;
+        Some((stream.peer.addr.clone(), mem::take(&mut stream.reader)))
+    }
+
+    /// Whether the peer has closed its side, and may have given up.
+    pub(crate) fn has_ended(&self, id: StreamId) -> bool {
+        self.open.get(&id).is_some_and(|stream| stream.has_ended)
+    }
+
+    /// Whether all of the reply has been passed to the driver.
+    pub(crate) fn is_replying(&self, id: StreamId) -> bool {
+        self.open.get(&id).is_some_and(|stream| matches!(stream.role, Role::Replying))
     }
 
     /// The address of the peer, if this node waits for its request.
@@ -233,12 +286,17 @@ impl Streams {
         if matches!(stream.role, Role::Serving) { Some(stream.peer.addr.clone()) } else { None }
     }
 
-    /// Writes a reply. The stream is closed afterwards.
-    pub(crate) fn write_reply(&mut self, env: &mut Env, id: StreamId, sealed: Vec<u8>) {
+    /// Writes a reply. The stream is closed afterwards. If it still holds the peer's state, the reply tests the peer.
+    pub(crate) fn write_reply(&mut self, env: &mut Env, id: StreamId, mut sealed: Vec<u8>) {
         let Some(stream) = self.open.get_mut(&id) else { return };
-        stream.role = Role::Replying;
+        if matches!(stream.role, Role::Serving) && stream.reader.message().is_some() {
+            stream.role = Role::Testing(sealed.split_off(1));
+            env.set_timer(Timer::Stream(id), env.wait(first_wait(env.config())));
+        } else {
+            stream.role = Role::Replying;
+            restart_timeout(env, id);
+        }
         emit(env, id, StreamAction::Write(sealed));
-        restart_timeout(env, id);
     }
 
     // All streams.
@@ -260,9 +318,9 @@ impl Streams {
         })
     }
 
-    /// Whether a complete message waits for its steps. It counts even if the connection breaks.
-    pub(crate) fn has_unhandled_message(&self, id: StreamId) -> bool {
-        self.open.get(&id).is_some_and(|stream| stream.has_message && !matches!(stream.role, Role::Replying))
+    /// Whether a complete reply waits for its steps. It counts even if the connection breaks.
+    pub(crate) fn has_unhandled_reply(&self, id: StreamId) -> bool {
+        self.open.get(&id).is_some_and(|stream| stream.has_message && !is_accepted(id))
     }
 
     pub(crate) fn is_open(&self, id: StreamId) -> bool {
@@ -282,7 +340,7 @@ impl Streams {
         Some(mem::take(&mut self.open.get_mut(&id)?.reader))
     }
 
-    /// Takes back a reader whose message is incomplete.
+    /// Takes back a reader whose message is incomplete, or must wait.
     pub(crate) fn restore_reader(&mut self, id: StreamId, reader: StreamReader) {
         if let Some(stream) = self.open.get_mut(&id) {
             stream.reader = reader;
@@ -307,8 +365,9 @@ impl Streams {
     pub(crate) fn handle_end(&mut self, env: &mut Env, id: StreamId) -> Option<Ended> {
         // A client may close its side while this node writes the reply. A peer may also read a user message
         // and close the stream before the driver reports the message as written.
-        let stream = self.open.get(&id)?;
+        let stream = self.open.get_mut(&id)?;
         if stream.ends_when_written() || stream.has_message {
+            stream.has_ended = true;
             return None;
         }
         emit(env, id, StreamAction::Close);
@@ -316,8 +375,13 @@ impl Streams {
     }
 
     pub(crate) fn time_out(&mut self, env: &mut Env, id: StreamId) -> Option<Ended> {
-        let stream = self.open.get(&id)?;
-        let error = match stream.role {
+        let stream = self.open.get_mut(&id)?;
+        let error = match &mut stream.role {
+            Role::Testing(rest) => {
+                let rest = mem::take(rest);
+                self.write_reply(env, id, rest);
+                return None;
+            }
             Role::Dialling { .. } => ExchangeError::DialTimeout(stream.peer.addr.clone()),
             _ => ExchangeError::Timeout,
         };
@@ -351,7 +415,7 @@ impl Streams {
         let is_eof = error == ExchangeError::Closed;
         match stream.role {
             Role::Serving if is_eof && stream.reader.buffered() == 0 => {}
-            Role::Serving | Role::Replying => {
+            Role::Serving | Role::Waiting | Role::Testing(_) | Role::Replying => {
                 if is_eof {
                     env.stats.bad_streams += 1;
                 }

@@ -11,10 +11,10 @@ use crate::swim::identity::Address;
 use crate::swim::member::{Slot, State};
 use crate::swim::members::incarnation::INCARNATION_TRUSTED;
 use crate::swim::members::update::{AliveOutcome, Change, Unreachable, Update};
-use crate::swim::message::alive_claim;
+use crate::swim::message::{alive_claim, direct_accusation};
 use crate::swim::reachability::inquiry::{Trigger, is_inquirer};
 use crate::swim::time::Instant;
-use crate::wire::swim::{Accusation, Alive};
+use crate::wire::swim::{Accusation, Alive, Kind};
 
 impl Gossip {
     pub(super) fn receive_alive(
@@ -103,7 +103,7 @@ impl Gossip {
             AliveOutcome::Ignored => {}
             AliveOutcome::Applied(update) => {
                 let has_joined = before.is_none_or(State::is_gone);
-                if has_joined && self.withholds_join(cx, claim.name) {
+                if has_joined && !self.record_join(cx, claim.name) {
                     self.disseminator.withdraw(&update.broadcast.subject);
                     self.handle_change(cx, update.change);
                 } else {
@@ -175,6 +175,21 @@ impl Gossip {
         if let Some(update) = self.view.suspect_unreachable(&mut self.env, cx, unreachable) {
             self.spread(cx, update);
         }
+    }
+
+    /// Accuses a member directly, because its refutation may have been lost. Returns false if its suspicion ends now.
+    fn call_before_death(&mut self, cx: &mut Cx<'_>, slot: Slot) -> bool {
+        let config = self.env.config();
+        let travel = self.round_trips.waits(config, self.view.members(), slot).travel;
+        let answer_time = self.env.wait(config.gossip_interval.max(travel));
+        if !self.view.begin_last_call(&mut self.env, slot, answer_time) {
+            return false;
+        }
+
+        let member = &self.view.members()[slot];
+        let accusation = direct_accusation(self.env.config(), Kind::Dead, member.incarnation, member.peer());
+        self.send(cx, accusation);
+        true
     }
 
     pub(super) fn expire_suspicion(&mut self, cx: &mut Cx<'_>, slot: Slot, due: Instant) {

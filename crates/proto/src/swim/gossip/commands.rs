@@ -175,6 +175,8 @@ impl Gossip {
     pub(crate) fn change_keyring(&mut self, change: KeyChange) -> Result<(), KeyringError> {
         let is_install = matches!(change, KeyChange::Install(_));
         self.link.change_keyring(change)?;
+        // The new key may be that of the other side of a partition, which must not run the key queries of this side.
+        self.disseminator.drop_repeats(&mut self.env);
 
         // The first key adds overhead to datagrams.
         if is_install {

@@ -5,14 +5,18 @@ use crate::swim::broadcast::Phase;
 use crate::swim::cx::Cx;
 use crate::swim::detector::timed_ping::read_ping;
 use crate::swim::dissemination::disseminator::Reach;
-use crate::swim::exchange::surge::ListDigest;
+use crate::swim::exchange::list_repair::ListDigest;
 use crate::swim::identity::{Address, Peer};
 use crate::swim::link::codecs::Encoding;
 use crate::swim::log::{Severity, Topic};
+use crate::swim::member::Slot;
+use crate::swim::members::view::View;
 use crate::swim::message::{Outgoing, Piggyback, read_evidence};
 use crate::swim::origin::Origin;
 use crate::swim::pauses::read_pause;
 use crate::swim::reachability::messages::{read_report, read_warning, requests_observation};
+use crate::swim::reachability::sites::Sites;
+use crate::swim::reachability::verdicts::Verdicts;
 use crate::wire::error::Malformed;
 use crate::wire::msgpack::Reader;
 use crate::wire::swim::{Accusation, Ack, Alive, IndirectPing, Kind, Nack};
@@ -26,7 +30,9 @@ impl Gossip {
 
         let max_inflated = self.env.config().limits.max_inflated_packet;
         let mut unpacker = self.link.take_unpacker();
+        let mut is_gossip = true;
         unpacker.for_each_message(opened.payload, max_inflated, &mut |message| {
+            is_gossip &= !matches!(message, Ok((Kind::Ping | Kind::IndirectPing | Kind::Ack, _)));
             let result = message.and_then(|(kind, body)| self.receive_message(cx, from, kind, body));
             if let Err(error) = result {
                 self.env.stats.bad_messages += 1;
@@ -36,6 +42,9 @@ impl Gossip {
         });
         self.link.restore_unpacker(unpacker);
 
+        if is_gossip {
+            self.disseminator.record_gossip(&mut self.env, &self.view, from);
+        }
         self.send_acks(cx);
     }
 
@@ -113,27 +122,40 @@ impl Gossip {
     }
 
     pub(super) fn run_gossip_round(&mut self, cx: &mut Cx<'_>, phase: Phase) {
-        let reach = |slot| {
-            if self.sites.is_lost(self.view.members(), slot) {
-                Reach::LostSite
-            } else if self.verdicts.contains(slot) {
-                Reach::Unreachable
-            } else {
-                Reach::Reachable
-            }
-        };
-
+        let reach = |slot| reach(&self.view, &self.sites, &self.verdicts, slot);
         let mut round = self.disseminator.begin_round(&self.env, cx, &self.view, phase, &reach);
         while let Some(datagram) =
-            self.disseminator.next_datagram(&self.env, cx, &self.view, &self.link, &mut round)
+            self.disseminator.next_datagram(&mut self.env, cx, &self.view, &self.link, &mut round)
         {
             self.link.send_parts(&mut self.env, &datagram.to, datagram.parts, datagram.encoding);
         }
         self.disseminator.end_round(&self.env, cx, round);
     }
 
+    pub(super) fn repeat_gossip(&mut self, cx: &Cx<'_>) {
+        let reach = |slot| reach(&self.view, &self.sites, &self.verdicts, slot);
+        let repeat = self.disseminator.take_repeat(&mut self.env, cx, &self.view, &reach);
+        let Some((parts, recipients)) = repeat else { return };
+
+        for slot in recipients {
+            let member = &self.view.members()[slot];
+            let encoding = Encoding::for_gossip(self.env.config(), member);
+            self.link.send_parts(&mut self.env, &member.peer(), &parts, encoding);
+        }
+    }
+
     pub(super) fn common_encoding(&self, to: &Peer) -> Encoding {
         let members = self.view.members();
         Encoding::common_for(members.find_peer(to).map(|slot| &members[slot]))
+    }
+}
+
+fn reach(view: &View, sites: &Sites, verdicts: &Verdicts, slot: Slot) -> Reach {
+    if sites.is_lost(view.members(), slot) {
+        Reach::LostSite
+    } else if verdicts.contains(slot) {
+        Reach::Unreachable
+    } else {
+        Reach::Reachable
     }
 }

@@ -22,19 +22,15 @@ impl Gossip {
             return;
         }
 
-        // While the ring grows fast, this node soon observes other members.
-        if !self.surge.is_growing(self.env.now()) {
-            for ping in self.checks.test_ports(&mut self.env, &self.view) {
-                self.dial_ping(ping);
-            }
+        for ping in self.checks.test_ports(&mut self.env, &self.view) {
+            self.dial_ping(ping);
         }
-
         self.watch_sites(cx);
 
         let may_begin = self.prober.record_tick();
         if may_begin {
             self.begin_probe(cx);
-        } else if !self.is_probe_target_busy(cx) {
+        } else {
             let ping = self.prober.ping_again(&mut self.env, self.view.members());
             self.send_all(cx, ping);
         }
@@ -86,27 +82,8 @@ impl Gossip {
         self.send_all(cx, requests);
     }
 
-    /// Under load, a silent member becomes suspect only if an inquiry has found its host silent too.
-    fn excuses_probe_target(&self, cx: &Cx<'_>) -> bool {
-        let config = self.env.config();
-        let is_undecided =
-            |slot| !self.verdicts.contains(slot) && !self.sites.is_lost(self.view.members(), slot);
-        self.env.load.excuses_silence(config, self.env.now())
-            && self.detects_unreachable(cx)
-            && !config.disable_stream_pings
-            && self.prober.target().is_some_and(is_undecided)
-    }
-
-    /// Whether the host of an excused target has accepted a connection. Further pings would only add to the load.
-    pub(super) fn is_probe_target_busy(&self, cx: &Cx<'_>) -> bool {
-        self.prober.is_connected() && self.excuses_probe_target(cx)
-    }
-
     pub(super) fn end_probe_at_deadline(&mut self, cx: &mut Cx<'_>) {
-        let is_excused = self.excuses_probe_target(cx);
-        let excused = if is_excused { self.prober.excuse_silence(&mut self.env) } else { None };
-        let end =
-            excused.unwrap_or_else(|| self.prober.end_at_deadline(&mut self.env, cx, self.view.members()));
+        let end = self.prober.end_at_deadline(&mut self.env, cx, self.view.members());
         self.finish_probe(cx, end);
     }
 

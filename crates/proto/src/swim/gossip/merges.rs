@@ -7,8 +7,11 @@ use alloc::vec::Vec;
 use super::{Gossip, Merged};
 use crate::swim::certificate::PeerCertificate;
 use crate::swim::cx::Cx;
+use crate::swim::env::Env;
 use crate::swim::exchange::push_pull::{self, Initiator, StateHeader};
 use crate::swim::exchange::request::{Purpose, Request};
+use crate::swim::exchange::stream_limit::StreamLimit;
+use crate::swim::exchange::streams::Streams;
 use crate::swim::exchange_error::ExchangeError;
 use crate::swim::finding::Evidence;
 use crate::swim::identity::Address;
@@ -30,6 +33,8 @@ const CHANGES_PER_STEP: u64 = 192;
 pub(super) enum Sender {
     /// A peer has dialled this node, and waits for a reply.
     Client { id: StreamId, from: Address },
+    /// The same, but the peer has its reply already.
+    AnsweredClient { id: StreamId, from: Address },
     /// A peer has replied to this request.
     Server(Request),
 }
@@ -38,7 +43,9 @@ impl Sender {
     /// The address of the peer. The temporary port of a client is replaced with 0.
     fn contact(&self) -> Address {
         match self {
-            Self::Client { from, .. } => Address { port: 0, ..from.clone() },
+            Self::Client { from, .. } | Self::AnsweredClient { from, .. } => {
+                Address { port: 0, ..from.clone() }
+            }
             Self::Server(request) => request.peer.addr.clone(),
         }
     }
@@ -84,12 +91,21 @@ impl Merge {
         }
     }
 
+    /// Returns the full state of a client to its stream, where it waits for its turn. Returns any other merge.
+    pub(super) fn queue(self: Box<Self>, env: &mut Env, streams: &mut Streams) -> Option<Box<Self>> {
+        let Sender::Client { id, .. } = self.sender else { return Some(self) };
+        streams.queue(env, id, self.reader);
+        None
+    }
+
     /// Makes the sender the peer of the current input.
     fn describe_sender(&self, cx: &mut Cx<'_>) {
         cx.certificate.clone_from(&self.certificate);
         // The peer listens on a dialled address. The address of an accepted stream has a temporary port.
         (cx.origin, cx.connected_host) = match &self.sender {
-            Sender::Client { from, .. } => (Origin::UNKNOWN, Some(from.clone())),
+            Sender::Client { from, .. } | Sender::AnsweredClient { from, .. } => {
+                (Origin::UNKNOWN, Some(from.clone()))
+            }
             Sender::Server(request) => (Origin::at(&request.peer.addr), Some(request.peer.addr.clone())),
         };
     }
@@ -108,6 +124,7 @@ impl Gossip {
         let is_reply = matches!(merge.sender, Sender::Server(_));
         merge.next = match merge.next {
             Step::BuildReply => {
+                self.enforce_stream_limit(StreamLimit::Replies);
                 let codecs = codecs_for_reply(self.env.config(), state.codecs);
                 let header = StateHeader { join: state.join, codecs };
                 merge.reply = push_pull::encode_state(&mut self.env, cx, self.view.members(), header);
@@ -118,7 +135,15 @@ impl Gossip {
                     self.end_merge(cx, merge.sender, merge.reply, state.codecs, Err(error));
                     return None;
                 }
-                self.expect_members(cx, state.node_count());
+                if let Sender::Client { id, .. } = merge.sender
+                    && (self.streams.has_ended(id) || !self.streams.is_open(id))
+                {
+                    // The peer may have given up. Its stream keeps the state until the reply has arrived.
+                    let codecs = state.codecs;
+                    self.streams.restore_reader(id, merge.reader);
+                    self.send_reply(cx, id, merge.reply, codecs);
+                    return None;
+                }
                 merge.known_before = self.view.members().known();
                 merge.incarnation_before = self.view.local().incarnation;
                 Step::Claims(0)
@@ -184,10 +209,6 @@ impl Gossip {
             State::Alive => return self.apply_alive(cx, &claim),
             // Dead members become suspect first, so that they can refute.
             State::Suspect | State::Dead => {
-                if claim.state == State::Suspect && self.view.members().find(claim.name).is_none() {
-                    self.push_pulls.advance_for_unknown_suspect(&mut self.env);
-                }
-
                 let me = self.env.config().name.clone();
                 self.apply_suspect(cx, &Accusation { from: me.as_bytes(), ..by_itself });
             }
@@ -217,6 +238,7 @@ impl Gossip {
                 }
                 self.send_reply(cx, id, reply, codecs);
             }
+            Sender::AnsweredClient { id, .. } => _ = self.streams.close(&mut self.env, id),
             Sender::Server(request) => self.end_push_pull(cx, request, codecs, result),
         }
     }
@@ -231,7 +253,6 @@ impl Gossip {
         if result.is_ok() {
             let accusation = self.recovery.handle_reply(&self.env, self.view.members(), &request.peer);
             self.send_all(cx, accusation);
-            self.report_exchange(cx, &request);
         }
 
         if request.purpose == Purpose::Sync {

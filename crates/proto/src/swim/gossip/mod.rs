@@ -7,6 +7,7 @@ mod claims;
 mod commands;
 mod datagrams;
 mod detection;
+mod list_repair;
 mod merges;
 mod own_address;
 mod reachability;
@@ -14,10 +15,10 @@ mod restarts;
 mod sites;
 mod steps;
 mod streams;
-mod surges;
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use self::steps::Job;
 use crate::swim::broadcast::Phase;
@@ -34,9 +35,10 @@ use crate::swim::detector::round_trips::RoundTrips;
 use crate::swim::dissemination::disseminator::Disseminator;
 use crate::swim::env::Env;
 use crate::swim::exchange::join::Joins;
-use crate::swim::exchange::schedule::PushPullSchedule;
+use crate::swim::exchange::join_budget::JoinBudget;
+use crate::swim::exchange::list_repair::ListRepair;
+use crate::swim::exchange::schedule;
 use crate::swim::exchange::streams::Streams;
-use crate::swim::exchange::surge::Surge;
 use crate::swim::identity::{Name, Peer};
 use crate::swim::link::exposure::warn_of_exposure;
 use crate::swim::link::keyring::Keyring;
@@ -112,11 +114,21 @@ pub struct Gossip {
     /// The work on large full states, in its order.
     jobs: VecDeque<Job>,
     joins: Joins,
-    push_pulls: PushPullSchedule,
-    surge: Surge,
+    join_budget: JoinBudget,
+    list_repair: ListRepair,
     /// The latest peers with which a request has failed because the keys differ.
     key_mismatches: Vec<Peer>,
     pending: PendingCommands,
+}
+
+/// See [`Gossip::workload`].
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Workload {
+    /// How much longer to pause between repairs, because this node is short of processor time.
+    pub(crate) rest: Duration,
+    /// Whether so many members have just joined that this node does not gossip about further ones.
+    pub(crate) withholds_joins: bool,
+    pub(crate) has_large_state: bool,
 }
 
 type CommandHandler<C> = fn(&mut Gossip, &mut Cx<'_>, C);
@@ -177,8 +189,8 @@ impl Gossip {
             streams: Streams::default(),
             jobs: VecDeque::new(),
             joins: Joins::default(),
-            push_pulls: PushPullSchedule::default(),
-            surge: Surge::default(),
+            join_budget: JoinBudget::default(),
+            list_repair: ListRepair::default(),
             key_mismatches: Vec::new(),
             pending: PendingCommands::default(),
         };
@@ -201,8 +213,7 @@ impl Gossip {
         self.env.set_time(cx.now());
         match input {
             Input::Timeout => {
-                self.env.measure_load(self.view.members().known());
-                self.review_load(cx);
+                self.env.measure_slack();
                 while let Some((due, timer, ())) = self.env.timers.pop_if(|due| due <= cx.now()) {
                     self.handle_timer(cx, due, timer);
                 }
@@ -233,7 +244,6 @@ impl Gossip {
     /// delegate. Members that this node lists already stay unchanged. Call [`Gossip::wake`] afterwards.
     pub fn add_members(&mut self, members: &[Member]) {
         self.view.add_members(self.env.config(), members);
-        self.push_pulls.reset_growth(self.view.members());
     }
 
     /// Takes randomness for the nonces of the cipher. See [`crate::swim::Machine::add_entropy`].
@@ -250,7 +260,6 @@ impl Gossip {
         match timer {
             Timer::ProbeTick => self.handle_probe_tick(cx),
             Timer::ProbeUnanswered => self.dial_probe_target(),
-            Timer::ProbeRepeat | Timer::ProbeTimeout if self.is_probe_target_busy(cx) => {}
             Timer::ProbeRepeat => self.repeat_probe(cx),
             Timer::ProbeTimeout => {
                 self.ping_indirectly(cx, RelayChoice::Random);
@@ -275,11 +284,12 @@ impl Gossip {
             Timer::Sites => self.advance_sites(cx),
             Timer::Suspicion(slot) => self.expire_suspicion(cx, slot, due),
             Timer::Pause(slot) => self.end_pause(cx, slot),
-            Timer::GossipTick | Timer::LateRepairs => self.run_gossip_round(cx, Phase::Repair),
+            Timer::GossipTick => self.run_gossip_round(cx, Phase::Repair),
+            Timer::Repeat => self.repeat_gossip(cx),
             Timer::UrgentGossip => self.run_gossip_round(cx, Phase::Urgent),
             Timer::PushPull => self.begin_periodic_push_pull(),
-            Timer::SurgeDigest => self.send_list_digest(cx),
-            Timer::SurgePull => self.pull_withheld_joins(),
+            Timer::ListDigests => self.send_list_digests(cx),
+            Timer::ListPull => self.pull_member_list(),
             Timer::Verification => self.dial_unverified(),
             Timer::Claimants => {
                 let accusations = self.recovery.invite_claimants(&self.env, self.view.members());
@@ -290,7 +300,7 @@ impl Gossip {
                 self.send_all(cx, claims);
             }
             Timer::Move => self.announce_move(),
-            Timer::Stream(id) if self.streams.has_unhandled_message(id) => self.finish_jobs(cx),
+            Timer::Stream(id) if self.streams.has_unhandled_reply(id) => self.finish_jobs(cx),
             Timer::Stream(id) => {
                 if let Some(ended) = self.streams.time_out(&mut self.env, id) {
                     self.finish_request(cx, ended);
@@ -311,18 +321,9 @@ impl Gossip {
             self.pending.end_broadcast(&mut self.env, id, Outcome::Ok);
         }
 
-        self.review_load(cx);
-        let members = self.view.members();
-        // Between sites, bytes are scarcer than processor time.
-        let is_busy = self.env.load.is_overloaded() || self.surge.keeps_peers_busy(self.env.now());
-        self.link.suspend_compression(is_busy && !members.has_remote_sites());
-
-        self.prober.schedule(&mut self.env, members);
-        let is_gossiping = self.disseminator.schedule(&mut self.env, cx, &self.view);
-        if is_gossiping {
-            self.push_pulls.advance_after_growth(&mut self.env, members, &self.disseminator);
-        }
-        self.push_pulls.schedule(&mut self.env, members);
+        self.prober.schedule(&mut self.env, self.view.members());
+        self.disseminator.schedule(&mut self.env, cx, &self.view);
+        schedule::update(&mut self.env, self.view.members());
     }
 }
 
@@ -371,6 +372,15 @@ impl Gossip {
     /// Number of membership messages in the broadcast queue.
     pub fn queued(&self) -> usize {
         self.disseminator.queued()
+    }
+
+    /// What the layer above needs to keep its own work in step.
+    pub(crate) fn workload(&self) -> Workload {
+        Workload {
+            rest: self.env.rest(),
+            withholds_joins: self.join_budget.is_exceeded(&self.env),
+            has_large_state: !self.jobs.is_empty(),
+        }
     }
 
     /// Length of the longest message that fits into every gossip datagram.

@@ -35,11 +35,7 @@ impl Gossip {
             return;
         }
 
-        let ack_wait = self
-            .round_trips
-            .waits(self.env.config(), members, slot)
-            .with_load(self.env.load.answer_time(self.env.config()))
-            .ack;
+        let ack_wait = self.env.wait(self.round_trips.waits(self.env.config(), members, slot).ack);
         let subject = Subject { slot, trigger, ack_wait, substitutes: self.substitutes_for(slot) };
         let pings = self.inquiries.begin(&mut self.env, cx, &self.view, subject);
         self.send_pings(cx, pings);
@@ -51,15 +47,8 @@ impl Gossip {
                 self.send_pings(cx, pings);
             }
             Some(Progress::Confirmed(confirmed)) => self.declare_unreachable(cx, confirmed),
-            // The probe has left the decision to the observers, but most of them may be down too.
-            Some(Progress::TooFewNacks) if self.env.load.is_strained() => self.suspect_silent(cx, slot),
-            Some(Progress::TooFewNacks) | None => {}
+            None => {}
         }
-    }
-
-    fn suspect_silent(&mut self, cx: &mut Cx<'_>, slot: Slot) {
-        let incarnation = self.view.members()[slot].incarnation;
-        self.suspect_unreachable(cx, Unreachable { slot, incarnation, symptom: Symptom::Silence });
     }
 
     /// Observes a member for the inquiry of a peer. Returns false if this node is not one of its observers.
@@ -108,7 +97,8 @@ impl Gossip {
 
         // Much of the site is down. The probes of the rest would find each member late, or after its verdict has lapsed.
         if confirmed.has_needed_substitute {
-            self.suspect_silent(cx, confirmed.slot);
+            let (slot, incarnation) = (confirmed.slot, member.incarnation);
+            self.suspect_unreachable(cx, Unreachable { slot, incarnation, symptom: Symptom::Silence });
             self.sweep_site(cx, SWEPT_BY_SURVIVOR);
         }
     }

@@ -5,21 +5,16 @@ use alloc::vec::Vec;
 use super::Gossip;
 use crate::swim::cx::Cx;
 use crate::swim::identity::{Address, Name, Peer};
-use crate::swim::load::SMALL_CLUSTER;
 use crate::swim::member::Slot;
 use crate::swim::members::sites::PlaceReader;
 use crate::swim::members::table::RingDirection;
-use crate::swim::message::{Outgoing, Piggyback, direct_accusation};
+use crate::swim::message::{Outgoing, Piggyback};
 use crate::swim::reachability::inquiry::{Trigger, previous_members};
 use crate::swim::reachability::messages::{SiteWarning, encode_warning};
-use crate::wire::swim::{Accusation, Kind};
+use crate::wire::swim::Accusation;
 
 /// How often a warning is passed on. Each node sends it to more than ten others, so that is enough for any cluster.
 const WARNING_HOPS: u8 = 8;
-/// The calls of a suspected member before its death. It answers the second one directly.
-const LAST_CALLS: u8 = 3;
-/// Under load, a refutation spreads slowly.
-const LAST_CALLS_UNDER_LOAD: u8 = 20;
 
 impl Gossip {
     /// Gives this node a site. `read` finds that of a member in its meta data.
@@ -193,36 +188,5 @@ impl Gossip {
         if is_neighbour {
             self.inquire(cx, slot, trigger);
         }
-    }
-
-    /// Accuses a member directly, at the end of its suspicion. A bad link or load may have caused the suspicion,
-    /// and lost its refutation. Returns false if the suspicion ends now.
-    pub(super) fn call_before_death(&mut self, cx: &mut Cx<'_>, slot: Slot) -> bool {
-        let members = self.view.members();
-        let is_strained = self.env.load.is_strained();
-        // The load may have ended since, or may be that of other members only.
-        let may_miss_refutation = members.has_remote_sites() || members.known() > SMALL_CLUSTER;
-        if !(may_miss_refutation || is_strained) || self.sites.is_lost(members, slot) {
-            return false;
-        }
-
-        let config = self.env.config();
-        let travel = self.round_trips.waits(config, members, slot).with_load(self.env.load.margin()).travel;
-        let (calls, pause) = if self.verdicts.contains(slot) {
-            // If it had returned, it would have refuted for its observers, and would answer the first call.
-            (1, config.gossip_interval)
-        } else if is_strained {
-            (LAST_CALLS_UNDER_LOAD, config.probe_interval)
-        } else {
-            (LAST_CALLS, config.gossip_interval)
-        };
-        if !self.view.delay_expiry(&mut self.env, slot, calls, pause.max(travel)) {
-            return false;
-        }
-
-        let member = &self.view.members()[slot];
-        let accusation = direct_accusation(self.env.config(), Kind::Dead, member.incarnation, member.peer());
-        self.send(cx, accusation);
-        true
     }
 }

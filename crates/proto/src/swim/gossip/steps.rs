@@ -1,10 +1,13 @@
-//! The work on large full states. It runs in steps, and the node answers pings between them.
+//! The work on full states. It runs in steps, and the node answers pings between them.
+//!
+//! A large state takes several steps. Any other state of a client takes one, in the order of their arrival. So a seed serves
+//! joins as fast as it can, stays a healthy member meanwhile, and learns of the clients that give up before their turn.
 
 use alloc::boxed::Box;
 use core::time::Duration;
 
 use super::Gossip;
-use super::merges::Merge;
+use super::merges::{Merge, Sender};
 use crate::swim::cx::Cx;
 use crate::swim::link::sealer::Direction;
 use crate::swim::machine::StreamId;
@@ -15,6 +18,8 @@ use crate::wire::stream::{Inflating, StreamReader};
 
 /// The time from one step to the next. After a shorter step, the driver gets to wait for its sockets.
 const STEP_INTERVAL: Duration = Duration::from_millis(5);
+/// The same before the next client. Its step usually takes longer, so this limits only a very fast node.
+const CLIENT_INTERVAL: Duration = Duration::from_micros(200);
 /// Most jobs that wait. Each holds a full state, so further ones run at once.
 const JOBS_MAX: usize = 4;
 
@@ -36,15 +41,23 @@ impl Gossip {
     }
 
     pub(super) fn run_in_steps(&mut self, cx: &mut Cx<'_>, job: Job) {
-        // An overloaded node would wait long for each step, and the stream would time out.
-        if self.jobs.len() >= JOBS_MAX || self.env.load.is_overloaded() {
+        if self.jobs.len() >= JOBS_MAX {
             return self.run_at_once(cx, job);
         }
 
         self.jobs.push_back(job);
-        if self.jobs.len() == 1 {
-            self.env.set_timer(Timer::Step, STEP_INTERVAL);
+        self.schedule_step(STEP_INTERVAL);
+    }
+
+    pub(super) fn schedule_step(&mut self, delay: Duration) {
+        if self.env.timers.get(&Timer::Step).is_none() {
+            self.env.set_timer(Timer::Step, delay);
         }
+    }
+
+    pub(super) fn merge_at_once(&mut self, cx: &mut Cx<'_>, reader: StreamReader, sender: Sender) {
+        let merge = Merge::new(cx, reader, sender);
+        self.run_at_once(cx, Job::Merge(Box::new(merge)));
     }
 
     /// Runs all waiting jobs to their end, because a stream cannot wait for its steps.
@@ -55,11 +68,21 @@ impl Gossip {
     }
 
     pub(super) fn run_next_step(&mut self, cx: &mut Cx<'_>) {
-        if let Some(rest) = self.jobs.pop_front().and_then(|job| self.advance_job(cx, job)) {
-            self.jobs.push_front(rest);
+        if let Some(job) = self.jobs.pop_front() {
+            if let Some(rest) = self.advance_job(cx, job) {
+                self.jobs.push_front(rest);
+            }
+        } else if let Some(id) = self.streams.admit_next(&mut self.env)
+            && let Some((from, reader)) = self.streams.take_state(id)
+        {
+            cx.certificate = self.streams.certificate(id);
+            self.merge_at_once(cx, reader, Sender::Client { id, from });
         }
+
         if !self.jobs.is_empty() {
-            self.env.set_timer(Timer::Step, STEP_INTERVAL);
+            self.schedule_step(STEP_INTERVAL);
+        } else if self.streams.has_waiting() {
+            self.schedule_step(CLIENT_INTERVAL);
         }
 
         // The other deadlines of this input have no peer.

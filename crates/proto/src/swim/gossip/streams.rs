@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::Gossip;
 use super::merges::{Merge, Sender};
@@ -13,6 +14,7 @@ use crate::swim::detector::recovery::stream_ping_sender;
 use crate::swim::detector::responder::admit_ping;
 use crate::swim::exchange::push_pull::{self, StateHeader};
 use crate::swim::exchange::request::{Ended, IDENTIFY_SEQ, Purpose, Reply};
+use crate::swim::exchange::schedule;
 use crate::swim::exchange::stream_limit::StreamLimit;
 use crate::swim::exchange::streams::{Connected, encode_error, report_bad_request};
 use crate::swim::exchange_error::ExchangeError;
@@ -41,10 +43,17 @@ impl Gossip {
             StreamEvent::Certificate(certificate) => return self.streams.set_certificate(id, certificate),
             StreamEvent::Connected => self.send_request(cx, id),
             StreamEvent::Data(bytes) => return self.receive_stream_data(cx, id, bytes),
-            StreamEvent::Written => self.streams.handle_written(&mut self.env, id),
+            StreamEvent::Written => {
+                if self.streams.is_replying(id)
+                    && let Some((from, reader)) = self.streams.take_state(id)
+                {
+                    return self.merge_at_once(cx, reader, Sender::AnsweredClient { id, from });
+                }
+                self.streams.handle_written(&mut self.env, id)
+            }
             StreamEvent::Ended => self.streams.handle_end(&mut self.env, id),
             StreamEvent::Failed(error) => {
-                if self.streams.has_unhandled_message(id) {
+                if self.streams.has_unhandled_reply(id) {
                     self.finish_jobs(cx);
                     self.env.discard_actions(id);
                 }
@@ -64,7 +73,7 @@ impl Gossip {
         }
     }
 
-    fn enforce_stream_limit(&mut self, limit: StreamLimit) {
+    pub(super) fn enforce_stream_limit(&mut self, limit: StreamLimit) {
         if self.streams.may_exceed(self.env.config(), limit) {
             self.view.index_hosts();
             self.streams.enforce(&mut self.env, self.view.members(), limit);
@@ -154,7 +163,11 @@ impl Gossip {
         // Only a large message needs a further step to be read.
         match job {
             Job::Read(..) => self.run_in_steps(cx, job),
-            _ => self.run_at_once(cx, job),
+            Job::Merge(merge) => match merge.queue(&mut self.env, &mut self.streams) {
+                Some(merge) => self.run_at_once(cx, Job::Merge(merge)),
+                None => self.schedule_step(Duration::ZERO),
+            },
+            Job::Write(..) => self.run_at_once(cx, job),
         }
     }
 
@@ -201,10 +214,7 @@ impl Gossip {
         request: StreamMessage<'_>,
     ) -> Option<Sender> {
         match request {
-            StreamMessage::PushPull(_) => {
-                self.enforce_stream_limit(StreamLimit::Replies);
-                return Some(Sender::Client { id, from });
-            }
+            StreamMessage::PushPull(_) => return Some(Sender::Client { id, from }),
             StreamMessage::Ping(ping) => {
                 if admit_ping(&mut self.env, &from, &ping) {
                     self.serve_ping(cx, id, &from, &ping);
@@ -273,11 +283,7 @@ impl Gossip {
             self.key_mismatches.push(request.peer.clone());
         }
 
-        // A join address that is down says nothing about the load.
-        if request.purpose == Purpose::Sync || (request.purpose.is_push_pull() && result.is_ok()) {
-            let duration = self.env.now().since(request.began);
-            self.surge.end_pull(&mut self.env, self.view.members(), duration);
-        }
+        self.list_repair.end_pull(&mut self.env, request.stream, result.is_err());
 
         match (request.purpose, result) {
             (Purpose::Ping(_), result) => self.prober.record_stream_result(request.stream, &result),
@@ -320,10 +326,10 @@ impl Gossip {
     }
 
     pub(super) fn begin_periodic_push_pull(&mut self) {
-        if let Some(peer) = self.push_pulls.choose_peer(&mut self.env, &self.view) {
-            let now = self.env.now();
+        let now = self.env.now();
+        if let Some(peer) = schedule::choose_peer(&mut self.env, &self.view) {
             self.streams.dial_push_pull(&mut self.env, peer, Purpose::Sync, now);
         }
-        self.push_pulls.schedule_next(&mut self.env, self.view.members());
+        schedule::set_timer(&mut self.env, self.view.members(), now);
     }
 }

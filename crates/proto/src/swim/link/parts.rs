@@ -10,7 +10,7 @@ use crate::wire::swim::{self, Kind};
 pub(crate) const PART_OVERHEAD: usize = 2;
 
 /// A list of messages in one buffer. Its owner keeps it to reuse the memory.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Parts {
     bytes: Vec<u8>,
     ends: Vec<usize>,

@@ -52,7 +52,6 @@ pub(crate) struct Link {
     keyring: Keyring,
     nonces: NonceSource,
     compressor: Compressor,
-    is_compression_suspended: bool,
     unpacker: Unpacker,
     /// The compound message that is being sealed. Kept to reuse its memory.
     packed: Vec<u8>,
@@ -66,7 +65,6 @@ impl Link {
             keyring: Keyring::new(env.config().keys.iter().cloned()),
             nonces: NonceSource::new(&mut env.rng),
             compressor: Compressor::default(),
-            is_compression_suspended: false,
             unpacker: Unpacker::default(),
             packed: Vec::new(),
             buffers: Vec::new(),
@@ -88,16 +86,6 @@ impl Link {
 
     pub(crate) fn add_entropy(&mut self, random: [u8; 8]) {
         self.nonces.add_entropy(random);
-    }
-
-    /// Saves the processor time of compression, or ends that.
-    pub(crate) fn suspend_compression(&mut self, is_suspended: bool) {
-        self.is_compression_suspended = is_suspended;
-    }
-
-    /// A large message is always compressed: a peer buffers few bytes for hosts that it does not list.
-    fn compresses(&self, config: &Config, message: &[u8]) -> bool {
-        config.compression && (!self.is_compression_suspended || message.len() > LARGE_BYTES)
     }
 
     /// Takes back the buffer of a sent datagram.
@@ -163,7 +151,7 @@ impl Link {
 
         let nonce = self.nonces.next(&mut env.rng);
         let config = env.config();
-        let is_compressed = self.compresses(config, message) && message.len() >= COMPRESS_MIN;
+        let is_compressed = config.compression && message.len() >= COMPRESS_MIN;
         let rules = Outbound {
             label: &config.label,
             key: outgoing_key(&self.keyring, config),
@@ -257,7 +245,7 @@ impl Link {
         let algorithm = choose_algorithm(env.config(), codecs);
         let sealed = self.seal_within(env, message, direction, algorithm, STREAM_MESSAGE_MAX);
 
-        if self.compresses(env.config(), message) && algorithm != Compression::Lzw {
+        if env.config().compression && algorithm != Compression::Lzw {
             env.stats.additional_codec_sent += 1;
         }
         env.stats.stream_sent += sealed.len() as u64;
@@ -295,7 +283,7 @@ impl Link {
         algorithm: Compression,
         max: usize,
     ) -> Vec<u8> {
-        let is_compressed = self.compresses(env.config(), message);
+        let is_compressed = env.config().compression;
         let mut seal = |compress: Option<Compression>| {
             let nonce = self.nonces.next(&mut env.rng);
             let rules = StreamSeal {

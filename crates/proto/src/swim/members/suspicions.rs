@@ -23,7 +23,7 @@ impl Suspicions {
     /// Starts the suspicion of a member. Its timeouts depend on the size of the cluster.
     pub(super) fn begin(&mut self, env: &mut Env, members: &Members, slot: Slot, accuser: &[u8]) {
         let config = env.config();
-        let min = shortest(config.suspicion_mult, members.known(), config.probe_interval);
+        let min = shortest(config.suspicion_mult, members.known(), env.wait(config.probe_interval));
         let max = min.saturating_mul(config.suspicion_max_timeout_mult);
         let confirmations = confirmations_wanted(config.suspicion_mult, members.present());
 
@@ -65,6 +65,6 @@ impl Suspicions {
 }
 
 fn set_timer(env: &mut Env, slot: Slot, suspicion: &Suspicion) {
-    let due = suspicion.deadline().max(env.now());
+    let due = suspicion.next_step(env.config().gossip_interval).max(env.now());
     env.timers.set(Timer::Suspicion(slot), due);
 }

@@ -43,6 +43,10 @@ pub(crate) enum RingDirection {
     Backwards,
 }
 
+impl RingDirection {
+    pub(crate) const BOTH: [Self; 2] = [Self::Forwards, Self::Backwards];
+}
+
 /// A member in the ring. With the hash at hand, a search reads no names, which lie all over the memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct RingPlace {
@@ -283,9 +287,16 @@ impl Members {
 
     /// The next member after `from` for which `fit` returns true, in one of many orders that are the same on every node.
     /// Ring 0 is that of [`Members::neighbours`], and the others are unrelated to it.
-    pub(crate) fn successor(&self, from: Slot, ring: usize, fit: Filter<'_>) -> Option<Slot> {
+    pub(crate) fn successor(
+        &self,
+        from: Slot,
+        ring: usize,
+        direction: RingDirection,
+        fit: Filter<'_>,
+    ) -> Option<Slot> {
         // An odd factor permutes the hashes, so no further ring has to be stored and sorted.
         let factor = RING_FACTOR.wrapping_pow(ring as u32);
+        let factor = if direction == RingDirection::Forwards { factor } else { factor.wrapping_neg() };
         let start = self.ring_place(from).hash;
 
         let mut nearest = None;

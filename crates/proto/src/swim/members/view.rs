@@ -453,6 +453,10 @@ impl View {
         }
 
         self.suspicions.begin(env, &self.members, slot, accusation.from);
+        // Other programs do not answer an accusation that they have refuted before.
+        if !cx.detects_unreachable(&self.members[slot]) {
+            self.suspicions.update(env, slot, Suspicion::skip_calls);
+        }
         self.members[slot].incarnation = accusation.incarnation;
         self.set_state(env, slot, State::Suspect);
         env.stats.suspect += 1;
@@ -484,15 +488,14 @@ impl View {
         update
     }
 
-    /// Delays the end of a suspicion without evidence, for a last call of the member. Returns false after `calls` of them.
-    pub(crate) fn delay_expiry(&mut self, env: &mut Env, slot: Slot, calls: u8, delay: Duration) -> bool {
-        let is_delayed =
-            self.suspicions.get(slot).is_some_and(|it| !it.has_evidence() && it.last_calls() < calls);
-        if is_delayed {
-            let until = env.now() + delay;
-            self.suspicions.update(env, slot, |suspicion| suspicion.await_last_call(until));
+    /// Records a last call of a suspected member, whose answer takes this time. Returns false if no call is left.
+    pub(crate) fn begin_last_call(&mut self, env: &mut Env, slot: Slot, answer_time: Duration) -> bool {
+        let has_calls_left = self.suspicions.get(slot).is_some_and(Suspicion::has_calls_left);
+        if has_calls_left {
+            let answer_due = env.now() + answer_time;
+            self.suspicions.update(env, slot, |suspicion| suspicion.record_call(answer_due));
         }
-        is_delayed
+        has_calls_left
     }
 
     /// Declares a suspected member dead. `due` is the time at which its suspicion timed out. `last_answer` is
@@ -507,7 +510,7 @@ impl View {
     ) -> Option<Expiry> {
         let suspicion = self.suspicions.get(slot)?;
         let now = env.now();
-        if now.since(due) > env.config().probe_interval {
+        if now.since(due) > env.wait(env.config().probe_interval) {
             // This node was paused when the timer expired. A refutation may still wait in the receive buffer.
             self.suspicions.update(env, slot, |suspicion| suspicion.restart(now));
             return None;

@@ -111,8 +111,6 @@ pub(crate) struct Confirmed {
 pub(crate) enum Progress {
     Pings(Pings),
     Confirmed(Confirmed),
-    /// The inquiry has ended with some nacks, but with too few for a verdict.
-    TooFewNacks,
 }
 
 impl Inquiries {
@@ -141,8 +139,8 @@ impl Inquiries {
         }
 
         let interval = ack_wait.max(step(config)).saturating_mul(2);
-        let end =
-            env.now() + config.probe_timeout.max(ack_wait).saturating_mul(TIMEOUTS) + config.pause_tolerance;
+        let timeout = env.wait(config.probe_timeout.max(ack_wait));
+        let end = env.now() + timeout.saturating_mul(TIMEOUTS) + config.pause_tolerance;
         let mut inquiry = Inquiry {
             seq: env.next_seq(),
             observers,
@@ -203,14 +201,10 @@ impl Inquiries {
         from: &Address,
     ) -> Option<Confirmed> {
         let inquiry = self.running.get_mut(&slot)?;
-        if is_late(env, inquiry.due) {
-            self.end(env, slot);
-            return None;
-        }
 
         // An observer that only relays the request does not wait for a paused member.
         let is_early = env.now().since(inquiry.began) < env.config().pause_tolerance;
-        if is_early || inquiry.nacks.contains(from) {
+        if is_early || is_late(env, inquiry.due) || inquiry.nacks.contains(from) {
             return None;
         }
 
@@ -230,11 +224,10 @@ impl Inquiries {
     ) -> Option<Progress> {
         let mut inquiry = self.running.remove(&slot)?;
         if is_late(env, inquiry.due) {
-            return None;
+            inquiry.restart(env);
         }
         if env.now() >= inquiry.end {
-            // Without any nack, the answers may still wait in the queues of this node.
-            return (!inquiry.nacks.is_empty()).then_some(Progress::TooFewNacks);
+            return None;
         }
         if let Some(confirmed) = inquiry.confirm(verdicts, slot) {
             return Some(Progress::Confirmed(confirmed));
@@ -251,6 +244,15 @@ impl Inquiries {
 }
 
 impl Inquiry {
+    /// The member may have answered while this node was stalled, so earlier nacks no longer count.
+    fn restart(&mut self, env: &mut Env) {
+        self.end = env.now() + self.end.since(self.began);
+        self.began = env.now();
+        self.seq = env.next_seq();
+        self.rounds = 0;
+        self.nacks.clear();
+    }
+
     /// Sets the next deadline, and returns a ping.
     fn ping(&mut self, env: &mut Env, members: &Members, slot: Slot) -> Pings {
         self.due = env.now() + self.interval;
@@ -418,13 +420,17 @@ mod tests {
     }
 
     #[test]
-    fn late_node_ignores_the_nacks() {
+    fn late_node_ignores_the_nacks_and_asks_again() {
         let mut node = Inquirer::new();
         let _ = node.begin(Trigger::Probe);
         node.env.set_time(node.env.now() + 4 * WAIT);
 
         assert_eq!([2, 3, 4].map(|from| node.nack(from)), [false; 3]);
-        assert!(node.env.timers.first().is_none());
+
+        let (members, slot) = (node.view.members(), slot(&node.view, 1));
+        let progress = node.inquiries.time_out(&mut node.env, members, &node.verdicts, slot);
+        assert!(matches!(progress, Some(Progress::Pings(_))));
+        assert_eq!([2, 3, 4].map(|from| node.nack(from)), [false, false, true]);
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The verdict changes no state of the view, and does not shorten a suspicion. A host accepts connections for
-//! a paused process, so such a member stays reachable. A node whose own timer is late draws no conclusion.
+//! a paused process, so such a member stays reachable. A node whose own timer is late begins its test again.
 //!
 //! | Part | Job |
 //! |---|---|

@@ -1,7 +1,7 @@
 //! Observations. For the inquiry of another node, this node pings and dials a member that it observes.
 //!
 //! The requester receives an ack as soon as the member or its host answers, and a nack after a silence of
-//! several round trips. It receives nothing if this node was late.
+//! several round trips. If this node is late, the silence begins anew.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -48,6 +48,7 @@ struct Observation {
     pings: VecMap<u32, Instant>,
     /// The time between two pings.
     interval: Duration,
+    began: Instant,
     /// Until this time an answer counts, also after the nack. It corrects the known round-trip time.
     end: Instant,
     has_sent_nacks: bool,
@@ -120,11 +121,12 @@ impl Observations {
             }
         }
 
-        let silence = silence(env.config(), round_trip).max(env.load.answer_time(env.config()));
+        let silence = env.wait(silence(env.config(), round_trip));
         let mut observation = Observation {
             requesters: [requester].into(),
             pings: VecMap::new(),
             interval: silence / PINGS,
+            began: env.now(),
             end: env.now() + silence.max(env.config().probe_timeout.saturating_mul(TIMEOUTS)),
             has_sent_nacks: false,
         };
@@ -155,9 +157,14 @@ impl Observations {
     /// Handles the deadline `due` of an observation.
     pub(crate) fn time_out(&mut self, env: &mut Env, members: &Members, slot: Slot, due: Instant) -> Pings {
         let Some(observation) = self.running.get_mut(&slot) else { return Pings::default() };
-        if observation.has_sent_nacks || is_late(env, due) {
+        if observation.has_sent_nacks {
             self.running.remove(&slot);
             return Pings::default();
+        }
+        if is_late(env, due) {
+            observation.pings.clear();
+            observation.end = env.now() + observation.end.since(observation.began);
+            observation.began = env.now();
         }
         if observation.pings.len() < PINGS as usize {
             return observation.ping(env, members, slot);
@@ -246,14 +253,16 @@ mod tests {
     }
 
     #[test]
-    fn late_observer_abstains() {
+    fn late_observer_sends_four_more_pings_before_its_nack() {
         let mut env = env();
         let view = view(&mut env, 3);
         let mut observations = Observations::new();
+        let [ping, nack] = [[Kind::Ping as u8], [Kind::Nack as u8]];
         let _ = request(&mut observations, &mut env, &view, 7);
 
-        assert!(time_out(&mut observations, &mut env, &view, 51 * MS).is_empty());
-        assert!(env.timers.first().is_none());
+        let sent = [50, 51, 0, 0, 0, 0].map(|late| time_out(&mut observations, &mut env, &view, late * MS));
+
+        assert_eq!(sent, [ping, ping, ping, ping, ping, nack]);
     }
 
     #[test]

@@ -364,12 +364,11 @@ impl Sites {
 
 impl Test {
     fn new(env: &Env, travel: Duration) -> Self {
-        let shortest =
-            step(env.config()).saturating_mul(ROUND_STEPS.0).max(env.load.answer_time(env.config()));
+        let shortest = step(env.config()).saturating_mul(ROUND_STEPS.0);
         Self {
             began: env.now(),
             steps: 0,
-            wait: travel.max(shortest).saturating_add(env.config().pause_tolerance),
+            wait: env.wait(travel.max(shortest)).saturating_add(env.config().pause_tolerance),
         }
     }
 }

@@ -15,9 +15,7 @@ pub(super) fn step(config: &Config) -> Duration {
     first_wait(config).max(STEP_MIN)
 }
 
-/// Whether this node has missed a deadline by more than a step. Then it may also have missed answers.
-///
-/// Under load it misses most deadlines. It then waits longer for answers, and may be late by that time.
+/// Whether this node has missed a deadline by more than a step and its slack. Then it may also have missed answers.
 pub(super) fn is_late(env: &Env, due: Instant) -> bool {
-    env.now().since(due) > step(env.config()).max(env.load.answer_time(env.config()))
+    env.now().since(due) > env.wait(step(env.config()))
 }

@@ -51,9 +51,9 @@ fn idle_node_wakes_once_a_second_and_single_node_never() {
     let before = [0, 1, 2].map(|i| net.process(i).wakes);
     net.pass(secs(60.0));
     for (i, before) in before.into_iter().enumerate() {
-        // One probe a second, and a push/pull now and then.
+        // One probe a second, and now and then a push/pull in either direction.
         let wakes = net.process(i).wakes - before;
-        assert!(wakes <= 64, "{wakes} wakes in a minute");
+        assert!(wakes <= 68, "{wakes} wakes in a minute");
     }
     let mut lone = Net::of(1);
     lone.pass(secs(3600.0));

@@ -33,22 +33,29 @@ fn new_node_gossips_itself_at_once_and_no_other_member() {
 }
 
 #[test]
-fn new_node_repeats_push_pull_after_two_gossip_intervals() {
+fn new_node_repeats_push_pull_when_peers_without_digests_have_had_time_to_gossip() {
     let mut rig = newcomer();
     let interval = rig.gossip.config().gossip_interval;
     rig.pass(interval);
     assert!(rig.dialled().is_empty());
-    // The push/pull is scheduled when the node has gossiped its own join.
-    rig.pass(interval + Duration::from_millis(50));
+    rig.pass(interval);
     assert_eq!(rig.dialled().len(), 1);
+}
+
+/// A member of a cluster that has formed a while ago. Its streams have failed.
+fn cluster(size: usize, config: Config) -> Rig {
+    let mut rig = Rig::among(size, config);
+    rig.pass(Duration::from_secs(1));
+    rig.dialled().into_iter().for_each(|(stream, _)| rig.stream(stream, StreamEvent::Failed("no".into())));
+    rig.pass(Duration::from_secs(1));
+    rig.forget();
+    rig
 }
 
 /// Feeds this many alive messages to a member of a cluster of 40. Returns the number of push/pulls in the next
 /// two seconds.
 fn push_pulls_after_joins(joins: usize) -> usize {
-    let mut rig = Rig::among(40, rig_config());
-    rig.pass(Duration::from_secs(2));
-    rig.forget();
+    let mut rig = cluster(40, rig_config());
     let messages: Vec<Vec<u8>> = (50..50 + joins).map(|i| NodeClaim::of(i, 1).message()).collect();
     rig.receive_from(&address(2), &compound(&messages));
     rig.pass(Duration::from_secs(2));
@@ -57,31 +64,15 @@ fn push_pulls_after_joins(joins: usize) -> usize {
 }
 
 #[test]
-fn push_pull_follows_if_cluster_grows_by_more_than_an_eighth() {
-    assert_eq!((push_pulls_after_joins(5), push_pulls_after_joins(30)), (0, 1));
-}
-
-#[test]
-fn push_pull_does_not_wait_for_a_long_queue_and_is_repeated_after_it() {
-    let mut rig = Rig::among(40, Config { probe_interval: Duration::ZERO, ..rig_config() });
-    rig.pass(Duration::from_secs(2));
-    let members: Vec<NodeClaim> = (50..1050).map(|i| NodeClaim::of(i, 1)).collect();
-    rig.request(&push_pull(true, &members, b""));
-    rig.forget();
-
-    rig.pass(2 * rig.gossip.config().gossip_interval);
-    assert_eq!(rig.dialled().len(), 1);
-
-    rig.pass(Duration::from_secs(5));
-    assert_eq!(rig.dialled().len(), 2);
+fn push_pull_with_a_peer_without_digests_follows_three_joins_at_once() {
+    assert_eq!([1, 2, 3, 30].map(push_pulls_after_joins), [0, 0, 1, 1]);
 }
 
 /// Lets a peer send a state with `added` new members to a node that lists `known`, including itself. Returns the number of
 /// datagrams in the next second.
 fn datagrams_after_state(known: usize, added: usize) -> usize {
     let config = Config { probe_interval: Duration::ZERO, ..rig_config() };
-    let mut rig = Rig::among(known, config);
-    rig.pass(Duration::from_secs(2));
+    let mut rig = cluster(known, config);
 
     let members: Vec<NodeClaim> = (50..50 + added).map(|i| NodeClaim::of(i, 1)).collect();
     rig.request(&push_pull(true, &members, b""));

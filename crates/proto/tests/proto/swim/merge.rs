@@ -289,6 +289,8 @@ fn push_pull_repeats_with_random_alive_member() {
     let mut rig = Rig::among(5, config);
     rig.receive(&dead("n2", 1, "x"));
     rig.receive(&suspect("n3", 1, "x"));
+    // The joins are followed by a push/pull of their own.
+    rig.pass(Duration::from_secs(1));
     let mut times = Vec::new();
     let mut whom = Vec::new();
     while times.len() < 8 {

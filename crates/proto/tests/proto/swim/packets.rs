@@ -146,6 +146,8 @@ fn nested_compound_and_compressed_messages_are_unpacked() {
 #[test]
 fn message_is_gossiped_up_to_its_transmit_limit() {
     let mut rig = Rig::among(3, Config { gossip_nodes: 1, ..config() });
+    rig.millis(1000);
+    rig.wakes = 0;
     rig.receive(&NodeClaim::of(9, 3).meta(b"m").message());
     let began = rig.now;
     rig.pass(Duration::from_secs(5));
@@ -297,7 +299,7 @@ fn messages_about_forgotten_members_are_dropped() {
 #[test]
 fn gossip_round_is_cancelled_if_queue_is_empty() {
     let mut rig = Rig::among(2, config());
-    rig.receive(&NodeClaim::of(3, 1).message());
+    rig.receive(&NodeClaim::of(2, 2).message());
     assert!(rig.due().is_some());
     rig.quiet();
     assert_eq!(rig.due(), None);
@@ -317,6 +319,7 @@ fn messages_too_large_for_gossip_are_not_queued() {
     let mut rig = Rig::among(2, config());
     let mut large = NodeClaim::of(3, 1).meta(&[b'm'; 3000]);
     rig.request(&push_pull(false, &[large.clone()], b""));
+    rig.millis(100);
     assert!(rig.has_member("n3"));
     assert_eq!((rig.gossip.queued(), rig.due()), (0, None));
     let named = NodeClaim { name: vec![b'x'; 5000], ..NodeClaim::of(4, 1) };
@@ -338,9 +341,9 @@ fn messages_too_large_for_gossip_are_not_queued() {
 fn queued_messages_that_do_not_fit_after_first_key_are_dropped() {
     let mut rig = Rig::among(2, config());
     let overhead = NodeClaim::of(3, 1).meta(&[b'm'; 500]).message().len() - 500;
-    for (id, len) in [(3, 1380 - overhead), (4, 1000)] {
-        rig.request(&push_pull(false, &[NodeClaim::of(id, 1).meta(&vec![b'm'; len])], b""));
-    }
+    let nodes =
+        [(3, 1380 - overhead), (4, 1000)].map(|(id, len)| NodeClaim::of(id, 1).meta(&vec![b'm'; len]));
+    rig.request(&push_pull(false, &nodes, b""));
     assert_eq!(rig.gossip.queued(), 2);
     let before = rig.gossip.stats().oversized;
     for byte in [1, 2] {

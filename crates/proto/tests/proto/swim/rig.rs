@@ -573,8 +573,13 @@ impl Rig {
         id
     }
 
+    /// Reports an event of a stream. A full state of a client then gets its turn at once.
     pub(crate) fn stream(&mut self, id: StreamId, event: StreamEvent<'_>) {
+        let states = self.gossip.stats().states_received;
         self.feed(Input::Stream { id, event });
+        if id.0 % 2 == 1 && self.gossip.stats().states_received > states {
+            self.feed(Input::Timeout);
+        }
     }
 
     /// Sends a plaintext request and returns the decoded reply, if any. Panics if the stream stays open.

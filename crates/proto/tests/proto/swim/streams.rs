@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serfdom_proto::swim::{
-    Address, Command, Config, Failure, Outcome, Peer, StreamAction, StreamEvent, StreamId, Topic,
+    Address, Command, Config, Failure, Input, Outcome, Peer, StreamAction, StreamEvent, StreamId, Topic,
 };
 use serfdom_proto::wire::encrypt::Key;
 use serfdom_proto::wire::msgpack::Writer;
@@ -423,26 +423,72 @@ fn push_pull_is_answered_while_other_peers_do_not_read_replies() {
     assert!(ids.iter().enumerate().all(|(at, id)| rig.is_closed(*id) == (at < 3)));
 }
 
-#[test]
-fn large_state_is_merged_without_an_action_on_its_broken_stream() {
-    let mut rig = Rig::with(rig_config());
+/// Delivers a whole join of node `i`, whose turn has not come yet.
+fn join_of(rig: &mut Rig, i: usize, user_state: &[u8]) -> StreamId {
     let id = rig.accept();
-
-    rig.stream(id, StreamEvent::Data(&push_pull(true, &[NodeClaim::of(2, 1)], &vec![0; 1 << 20])));
-    rig.stream(id, StreamEvent::Failed("reset".into()));
-    rig.pass(Duration::from_millis(100));
-
-    assert_eq!(rig.gossip.members().present(), 2);
-    assert!(rig.written(id).is_none() && !rig.is_closed(id));
+    let request = push_pull(true, &[NodeClaim::of(i, 1)], user_state);
+    rig.feed(Input::Stream { id, event: StreamEvent::Data(&request) });
+    id
 }
 
 #[test]
-fn steps_do_not_let_a_complete_message_time_out() {
+fn join_whose_connection_breaks_before_its_turn_adds_no_member() {
+    for size in [0, 1 << 20] {
+        let mut rig = Rig::with(config());
+        let id = join_of(&mut rig, 2, &vec![0; size]);
+
+        rig.stream(id, StreamEvent::Failed("reset".into()));
+        rig.millis(100);
+
+        assert!(!rig.has_member("n2") && rig.written(id).is_none() && !rig.is_closed(id), "{size} bytes");
+    }
+}
+
+#[test]
+fn join_of_a_peer_that_has_closed_its_side_counts_only_if_it_takes_the_reply() {
+    for (size, has_given_up) in [(0, true), (0, false), (1 << 20, true), (1 << 20, false)] {
+        let mut rig = Rig::with(config());
+        let id = join_of(&mut rig, 2, &vec![0; size]);
+        rig.stream(id, StreamEvent::Ended);
+
+        rig.millis(40);
+        assert_eq!(rig.written(id).map(|bytes| bytes.len()), Some(1));
+        rig.stream(id, StreamEvent::Written);
+        rig.millis(50);
+        assert!(matches!(rig.reply(&rig.written(id).unwrap()), Reply::State { .. }) && !rig.has_member("n2"));
+
+        rig.stream(
+            id,
+            if has_given_up { StreamEvent::Failed("broken pipe".into()) } else { StreamEvent::Written },
+        );
+        assert_eq!((rig.has_member("n2"), rig.is_closed(id)), (!has_given_up, !has_given_up));
+    }
+}
+
+#[test]
+fn slow_seed_serves_one_join_at_a_time_and_closes_those_that_have_waited_too_long() {
+    let mut rig = Rig::with(config());
+    let ids: Vec<_> = (2..10).map(|i| join_of(&mut rig, i, b"")).collect();
+
+    for served in 1..=3 {
+        rig.jump(Duration::from_secs(2));
+        assert_eq!(ids.iter().filter(|id| rig.written(**id).is_some()).count(), served);
+    }
+
+    assert!(ids[3..].iter().all(|id| rig.is_closed(*id)));
+    assert_eq!(rig.gossip.members().present(), 4);
+}
+
+#[test]
+fn steps_do_not_let_a_complete_reply_time_out() {
     let mut rig = Rig::with(Config { stream_timeout: Duration::from_millis(12), ..rig_config() });
-    let id = rig.accept();
+    let peers = vec![rig.unnamed_peer(2)];
+    rig.command(|id| Command::Join { id, peers });
+    let (id, _) = rig.dialled()[0];
+    rig.stream(id, StreamEvent::Connected);
 
     rig.stream(id, StreamEvent::Data(&push_pull(true, &[NodeClaim::of(2, 1)], &vec![0; 1 << 20])));
-    rig.pass(Duration::from_millis(20));
+    rig.pass(Duration::from_millis(40));
 
-    assert!(rig.written(id).is_some() && !rig.is_closed(id));
+    assert!(rig.has_member("n2"));
 }

@@ -7,7 +7,7 @@ use crate::serf::context::Context;
 use crate::serf::extension::{self, Header, Kind};
 use crate::serf::mark;
 use crate::serf::members::table::Table;
-use crate::serf::replication::messages::{Digests, WireEntry, encode, encode_for_path};
+use crate::serf::replication::messages::{Digests, encode_for_path};
 use crate::serf::replication::set::{Set, check_mark};
 use crate::serf::replication::sync::repair::Source;
 use crate::swim::{Identity, Name, Peer};
@@ -57,26 +57,6 @@ impl Replica {
             let message = encode_for_path(cx, Kind::Digests, 0, true, &self.digests(cx));
             cx.send_reliably(peer, message, 0);
         }
-    }
-
-    /// Handles the end of a push/pull that this node has started. While very many members join, their states are not
-    /// gossiped. They follow the push/pulls that bring the members.
-    pub(crate) fn exchanged_in_surge(&mut self, cx: &mut Context, table: &Table, name: &Name, is_join: bool) {
-        let Some(peer) = extension::reader(cx, table, name.as_bytes()) else { return };
-        if check_mark(cx, table).is_err() {
-            return;
-        }
-
-        // A seed has too many joins for a repair after each.
-        if is_join && let Some(own) = self.sets.store(Set::MemberStates).get(cx.name().as_bytes()) {
-            let message = encode(cx, Kind::Entry, 0, Set::MemberStates, &WireEntry::of(own));
-            cx.send_any_size(peer.clone(), message, false);
-        }
-
-        // This node pulls only after the reply. A peer that still lists it as failed would let the repair time out.
-        let digests = Digests { follows_push_pull: !is_join, ..self.digests(cx) };
-        let message = encode_for_path(cx, Kind::Digests, 0, false, &digests);
-        cx.send(peer, message);
     }
 
     pub(super) fn inform_peers(&self, cx: &mut Context, table: &Table, count: usize) {
@@ -143,11 +123,6 @@ impl Replica {
             self.sync.compare(cx, &self.sets, Set::Values, digests.values, source);
         }
 
-        if is_source && digests.follows_push_pull && ![0, own.member_states].contains(&digests.member_states)
-        {
-            self.sync.pull_new_states(cx, &self.sets, peer.clone());
-        }
-
         let has_records = cx.verifier.is_some();
         let is_kept = |set: &Set| {
             table.get(header.from).is_some_and(|record| set.is_kept_by(record))
@@ -169,8 +144,7 @@ impl Replica {
             return;
         }
 
-        let mut reply =
-            Digests { is_reply: true, follows_push_pull: digests.follows_push_pull, ..self.digests(cx) };
+        let mut reply = Digests { is_reply: true, ..self.digests(cx) };
         if digests.is_behind(Set::Values) && self.sync.catch_up().is_caught_up(Set::Values) {
             reply.size = lineage.size;
         }

@@ -36,7 +36,7 @@ use crate::serf::state::member_state::MemberState;
 use crate::serf::state::write::Operation;
 use crate::serf::state::{Decision, Status, Stored, Write};
 use crate::serf::stats::Gauges;
-use crate::swim::{Address, CommandId, Identity, Instant, Name, SMALL_CLUSTER};
+use crate::swim::{Address, CommandId, Identity, Instant, Name};
 
 /// Peers that receive the digests at once after a repair has found news. They probably lack it too.
 const INFORMED_PEERS: usize = 2;
@@ -428,7 +428,7 @@ impl Replica {
 
         let is_caught_up = self.sync.catch_up().is_caught_up(Set::Values);
         self.sets.values.set_caught_up(cx, is_caught_up);
-        if self.sync.take_news() && table.present() > SMALL_CLUSTER {
+        if self.sync.take_news() {
             self.inform_peers(cx, table, INFORMED_PEERS);
         }
         if let Some(removal) = self.sets.values.drop_collected(cx, is_caught_up) {

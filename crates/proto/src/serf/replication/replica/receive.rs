@@ -308,8 +308,7 @@ impl Replica {
         }
 
         self.sync.record_source(set, &source);
-        let is_in_flux = cx.strain.is_surge && set == Set::MemberStates;
-        if (has_news && !is_in_flux) || source.new_floor > 0 {
+        if has_news || source.new_floor > 0 {
             self.inform_peers(cx, table, INFORMED_PEERS);
         }
     }

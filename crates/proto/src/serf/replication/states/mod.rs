@@ -11,7 +11,7 @@ use core::iter;
 use crate::serf::context::Context;
 use crate::serf::event::Event;
 use crate::serf::member::Member;
-use crate::serf::members::joins_in_surge;
+use crate::serf::members::is_join_withheld;
 use crate::serf::members::table::Table;
 use crate::serf::replication::merge::{Merged, check_limits, check_proof};
 use crate::serf::replication::news;
@@ -77,10 +77,10 @@ impl MemberStates {
         MemberState::of(self.store(set).get(key).and_then(|entry| entry.value.as_ref()))
     }
 
-    /// Whether only repairs spread the entry of this key: it is the first one of a member that joins or returns in a surge.
+    /// Whether only repairs spread the entry of this key, because it is the first one of a member whose join is withheld.
     pub(super) fn is_withheld(&self, cx: &Context, table: &Table, set: Set, key: &[u8]) -> bool {
-        let Some((owner, _)) = owner_of(set, key) else { return false };
-        joins_in_surge(cx, table, owner) && (!table.is_present(owner) || self.store(set).get(key).is_none())
+        owner_of(set, key).is_some_and(|(owner, _)| is_join_withheld(cx, table, owner))
+            && self.store(set).get(key).is_none()
     }
 
     /// Merges an entry from the host `source`, which supersedes the stored one.

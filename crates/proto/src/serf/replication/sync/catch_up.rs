@@ -21,7 +21,7 @@ use crate::serf::replication::quorum::{compare_with_half, is_majority};
 use crate::serf::replication::set::Set;
 use crate::serf::replication::sync::repair::Source;
 use crate::serf::replication::values::kinship::Kinship;
-use crate::swim::{Backoff, Instant, Name, Peer, SMALL_CLUSTER, Severity};
+use crate::swim::{Backoff, Instant, Name, Peer, Severity};
 use crate::vec_map::{VecMap, VecSet};
 
 /// The first pause between two rounds of questions. It doubles with each round, as does the number of peers.
@@ -31,8 +31,8 @@ const DOUBLINGS_MAX: u32 = 5;
 const ROUNDS_PER_QUESTIONER: usize = 8;
 /// The peers that such a node asks in each round.
 const QUESTIONS_MAX: usize = 96;
-/// An overloaded node pauses for this many margins more, or it would ask faster than it can read the replies.
-const MARGINS_PER_ROUND: u32 = 8;
+/// Up to this many members, each node asks ever more peers.
+const SMALL_CLUSTER: usize = 32;
 /// The rounds in which a node finds a peer that has caught up, if its cluster is running.
 const FIRST_ROUNDS: u32 = 2;
 /// After this many stream timeouts without progress, the live peers that are left count as silent.
@@ -215,7 +215,7 @@ impl CatchUp {
         self.size =
             seeds.map(|seeds| kinship.count_members(table) + kinship.foreign().count() + seeds.silent);
         let (peers_max, pause) = self.pace(cx, table);
-        self.next_round = Some(cx.now() + pause);
+        self.next_round = Some(cx.now() + pause + cx.workload.rest);
         self.end_stalled_waits(cx, table, kinship);
         if is_repairing {
             return Vec::new();
@@ -275,13 +275,7 @@ impl CatchUp {
         let asks_many =
             self.is_accepted || earlier.nth(self.rounds as usize / ROUNDS_PER_QUESTIONER).is_none();
         let longest = pauses.after(DOUBLINGS_MAX);
-        match asks_many {
-            true if !cx.strain.is_growing => {
-                (QUESTIONS_MAX, longest / 2 + cx.strain.margin.saturating_mul(MARGINS_PER_ROUND))
-            }
-            false if cx.strain.is_busy => (1, longest * 4),
-            _ => (1, longest),
-        }
+        if asks_many { (QUESTIONS_MAX, longest / 2) } else { (1, longest) }
     }
 
     /// Returns true once after this node has caught up late. Its peers probably still wait then.

@@ -10,6 +10,7 @@ use crate::serf::replication::index::{BUCKETS, Span};
 use crate::serf::replication::messages::encode_pull;
 use crate::serf::replication::set::Set;
 use crate::serf::replication::sets::Sets;
+use crate::serf::replication::states::lacks_owner;
 use crate::serf::state::entry::position;
 use crate::swim::{Instant, Name};
 use crate::vec_map::VecMap;
@@ -77,7 +78,9 @@ impl Fetches {
                 &mut |(_, key), wanted| _ = keys.insert(key, wanted),
             );
             keys.retain(|key, wanted| {
-                sets.rival(set, key.as_bytes()).is_none_or(|stored| stored.stamp < wanted.stamp)
+                let is_new = sets.rival(set, key.as_bytes()).is_none_or(|stored| stored.stamp < wanted.stamp);
+                // The state of a member whose join is still missing would be refused.
+                is_new && !lacks_owner(table, set, key.as_bytes())
             });
 
             if let Some(peer) = extension::reader(cx, table, holder.as_bytes())

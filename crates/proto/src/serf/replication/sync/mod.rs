@@ -191,10 +191,8 @@ impl Synchronizer {
         stamp: u64,
     ) {
         let is_known = sets.rival(message.set, key).is_some_and(|stored| stored.stamp >= stamp);
-        if is_known
-            || sets.states.is_withheld(cx, table, message.set, key)
-            || key.len() + message.header.from.len() > cx.queues.room()
-        {
+        let is_withheld = sets.states.is_withheld(cx, table, message.set, key);
+        if is_known || is_withheld || key.len() + message.header.from.len() > cx.queues.room() {
             return;
         }
 
@@ -216,18 +214,14 @@ impl Synchronizer {
             return self.catch_up.record_source(set, &source);
         }
 
-        // In a busy cluster, nearly each peer differs, and one that is behind does not end the wait.
-        let is_one_of_many = cx.strain.is_busy && source.is_behind && set != Set::Values;
-        let is_urgent = (!self.catch_up.is_caught_up(set) && !is_one_of_many) || source.new_floor > 0;
+        // Nodes that start together differ while gossip brings their states, and none of them can end the wait alone.
+        let is_starting_too = source.is_behind && set != Set::Values;
+        let is_urgent = (!self.catch_up.is_caught_up(set) && !is_starting_too) || source.new_floor > 0;
         let must_yield = cx.enforces_roles() && !is_urgent && repairs.must_yield(cx, &source.peer);
         if must_yield || !repairs.may_begin(cx, is_urgent) || (!is_urgent && repairs.excuses_difference(cx)) {
             return;
         }
-        if cx.strain.is_surge && set == Set::MemberStates {
-            repairs.begin_without_sums(cx, sets.store(set).index(), source);
-        } else {
-            repairs.begin(cx, source);
-        }
+        repairs.begin(cx, source);
     }
 
     /// Begins a repair without its pause.
@@ -235,16 +229,6 @@ impl Synchronizer {
         let repairs = &mut self.repairs[set as usize];
         if repairs.may_begin(cx, true) {
             repairs.begin(cx, Source::unproven(peer));
-        }
-    }
-
-    /// Begins a repair of the member states without its pause, if members have joined since the last one.
-    pub(super) fn pull_new_states(&mut self, cx: &mut Context, sets: &Sets, peer: Peer) {
-        let index = sets.store(Set::MemberStates).index();
-        let repairs = &mut self.repairs[Set::MemberStates as usize];
-        if !repairs.is_running() && repairs.has_new_members(cx) {
-            let source = Source::unproven(peer);
-            repairs.begin_without_sums(cx, index, source);
         }
     }
 

@@ -18,7 +18,7 @@ use crate::serf::replication::index::{BUCKETS, Index, Span, bucket_of};
 use crate::serf::replication::messages::{Digests, encode, encode_pull};
 use crate::serf::replication::set::Set;
 use crate::serf::replication::store::COMPARED_MAX;
-use crate::swim::{Backoff, Instant, Name, Peer, Strain};
+use crate::swim::{Backoff, Instant, Name, Peer};
 use crate::vec_map::VecSet;
 
 /// The pause after a repair, as a fraction of the probe timeout. Under constant writes, digests differ often.
@@ -32,11 +32,6 @@ const FAILED_DOUBLINGS_MAX: u32 = 4;
 const TIMEOUTS_MAX: u32 = 6;
 /// For this many probe intervals after a pause, a source without news leaves the next repair to another peer.
 const YIELDED_PROBES: u32 = 5;
-
-/// The pause between two repairs of member states, in probe intervals, while a surge brings further members.
-const GROWING_INTERVALS: u32 = 60;
-/// The same in a busy cluster, in margins. Its member lists differ, and so do most digests.
-const BUSY_MARGINS: u32 = 32;
 
 /// For this fraction of the probe timeout after a change, gossip may still be carrying it.
 const IN_FLIGHT_PART: u32 = 10;
@@ -201,16 +196,7 @@ impl Repairs {
         let fruitless =
             if self.has_new_members(cx) { self.fruitless.min(FAILED_DOUBLINGS_MAX) } else { self.fruitless };
         let usual = Backoff::doubling(gossip.probe_timeout / PAUSE_PART, DOUBLINGS_MAX).after(fruitless);
-        let Strain { margin, is_busy, is_growing, .. } = cx.strain;
-        let under_load = match self.set {
-            // While members arrive, their states follow the push/pulls.
-            Set::MemberStates if is_growing => gossip.probe_interval.saturating_mul(GROWING_INTERVALS),
-            Set::MemberStates | Set::Parts if is_busy => {
-                gossip.probe_interval.max(margin.saturating_mul(BUSY_MARGINS))
-            }
-            _ => margin.saturating_mul(2),
-        };
-        usual.max(under_load)
+        usual.saturating_add(cx.workload.rest)
     }
 
     /// Records that a peer has the same digest, so no lasting cause makes digests differ.
@@ -221,7 +207,7 @@ impl Repairs {
     }
 
     /// Whether a member has joined since the last repair began.
-    pub(super) fn has_new_members(&self, cx: &Context) -> bool {
+    fn has_new_members(&self, cx: &Context) -> bool {
         self.joins != cx.stats.joins
     }
 
@@ -229,16 +215,7 @@ impl Repairs {
         let id = cx.rng.next_u64();
         let request = encode(cx, Kind::SumsRequest, id, self.set, &true);
         cx.send_reliably(source.peer.clone(), request, id);
-        self.record_begin(cx, id, source, None);
-    }
 
-    /// Begins with a pull of all buckets. That saves two streams if most of them differ. It cannot take over a floor.
-    pub(super) fn begin_without_sums(&mut self, cx: &mut Context, index: &Index, source: Source) {
-        self.record_begin(cx, 0, source, Some([Span { first: 0, last: u64::MAX }].into()));
-        self.pull(cx, index);
-    }
-
-    fn record_begin(&mut self, cx: &mut Context, id: u64, source: Source, remaining: Option<VecDeque<Span>>) {
         cx.stats.state_repairs += 1;
         self.last_source.clone_from(&source.peer.name);
         self.has_waiting_peer = false;
@@ -250,7 +227,7 @@ impl Repairs {
         self.running = Some(Repair {
             id,
             source,
-            remaining,
+            remaining: None,
             pulled_until: 0,
             has_news: false,
             doubtful: VecSet::new(),

@@ -6,15 +6,16 @@ use serfdom_proto::serf::state::Write;
 use serfdom_proto::serf::{Command, Config, Node, Readiness, Status};
 use serfdom_proto::swim::State;
 use serfdom_proto::wire::packet::pack_compound;
-use serfdom_proto::wire::swim::{Accusation, Alive, Kind, put};
+use serfdom_proto::wire::swim::{Accusation, Kind, put};
 use serfdom_sim::{Fault, Link, NodeIndex, RawMessage, Sim, Stall};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
+/// More joins than a node passes on at once.
 const NODES: usize = 80;
 
 /// Starts all nodes within half a second. Each has a state, and joins an earlier one.
-fn surge(mut sim: Sim, seed_of: fn(NodeIndex) -> NodeIndex, change: fn(NodeIndex, &mut Config)) -> Sim {
+fn mass_start(mut sim: Sim, seed_of: fn(NodeIndex) -> NodeIndex, change: fn(NodeIndex, &mut Config)) -> Sim {
     for at in 0..NODES {
         let mut config = Config { awaits_join: true, ..Sim::lan(at) };
         change(at, &mut config);
@@ -43,7 +44,7 @@ fn agrees(sim: &Sim) -> bool {
 #[test]
 fn nodes_agree_with_one_seed_and_with_many() {
     for seed_of in [|_| 0, |at| at / 2, |at| at - 1] {
-        let mut sim = surge(Sim::new(1), seed_of, |_, _| {});
+        let mut sim = mass_start(Sim::new(1), seed_of, |_, _| {});
         assert!(sim.until(12 * SECOND, 500 * MS, agrees), "node 9 joins {}", seed_of(9));
     }
 }
@@ -67,7 +68,7 @@ fn seed_sends_few_full_states_beyond_those_of_the_joins() {
 fn nodes_agree_before_a_periodic_push_pull_although_packets_are_lost() {
     let mut sim = Sim::new(2);
     sim.network.link = Link::lossy(0.05);
-    assert!(surge(sim, |_| 0, |_, _| {}).until(40 * SECOND, SECOND, agrees));
+    assert!(mass_start(sim, |_| 0, |_, _| {}).until(40 * SECOND, SECOND, agrees));
 }
 
 #[test]
@@ -78,13 +79,13 @@ fn nodes_of_other_programs_or_without_periodic_push_pulls_miss_no_join() {
         |_, config| config.gossip.push_pull_interval = Duration::ZERO,
     ];
     for (case, change) in changes.into_iter().enumerate() {
-        assert!(surge(Sim::new(3), |_| 0, change).until(12 * SECOND, 500 * MS, lists_all), "{case}");
+        assert!(mass_start(Sim::new(3), |_| 0, change).until(12 * SECOND, 500 * MS, lists_all), "{case}");
     }
 }
 
 #[test]
-fn only_probes_remain_after_a_surge_and_the_next_join_is_gossiped() {
-    let mut sim = surge(Sim::new(4), |_| 0, |_, _| {});
+fn only_probes_remain_after_a_mass_start_and_the_next_join_is_gossiped() {
+    let mut sim = mass_start(Sim::new(4), |_| 0, |_, _| {});
     sim.run(20 * SECOND);
 
     let before = sim.traffic.datagrams;
@@ -97,89 +98,55 @@ fn only_probes_remain_after_a_surge_and_the_next_join_is_gossiped() {
 }
 
 #[test]
-fn trickle_of_joins_does_not_prolong_a_surge() {
-    let mut sim = surge(Sim::new(11), |_| 0, |_, _| {});
-    for at in NODES..NODES + 40 {
-        sim.run(SECOND);
-        sim.add(Sim::lan(at)).unwrap();
-        sim.join(at, 0);
+fn joins_of_a_rack_are_gossiped_and_those_of_many_racks_are_fetched() {
+    for (joins, time) in [(30, 50 * MS), (150, 3 * SECOND)] {
+        let mut sim = Sim::converged(12, 200, &Sim::lan(0), Link::lan()).unwrap();
+        for at in 200..200 + joins {
+            sim.add(Sim::lan(at)).unwrap();
+            sim.join(at, 0);
+            sim.run(MS);
+        }
+
+        let old_ones_list_all =
+            |sim: &Sim| (0..200).all(|at| (200..200 + joins).all(|of| sim.status(at, of) == Status::Alive));
+        assert!(sim.until(time, time / 5, old_ones_list_all), "{joins} joins");
     }
-
-    sim.run(30 * MS);
-
-    assert!((0..NODES).all(|at| sim.status(at, NODES + 39) == Status::Alive));
 }
 
 #[test]
-fn joins_of_a_fifth_of_a_large_cluster_are_gossiped() {
-    let mut sim = Sim::converged(12, 400, &Sim::lan(0), Link::lan()).unwrap();
-    for at in 400..480 {
-        sim.add(Sim::lan(at)).unwrap();
-        sim.join(at, 0);
-        sim.run(MS);
-    }
-
-    sim.run(500 * MS);
-
-    assert!((0..400).all(|at| (400..480).all(|of| sim.status(at, of) == Status::Alive)));
-}
-
-#[test]
-fn node_that_waits_for_a_busy_seed_suspects_no_slow_member() {
-    let mut sim = Sim::converged(13, 2, &Sim::lan(0), Link::lan()).unwrap();
-    (0..2).for_each(|at| sim.stall(at, Stall::Frozen));
-    let waiting = sim.add(Config { awaits_join: true, ..Sim::lan(2) }).unwrap();
-    sim.join(waiting, 0);
-
-    // Gossip brings one member before any full state, so the node cannot see how large its cluster is.
-    let member = sim.gossip_member(1, 1).unwrap().clone();
-    let alive = Alive {
-        incarnation: member.incarnation,
-        node: member.name.as_bytes(),
-        addr: member.addr.host.as_bytes().into(),
-        port: member.addr.port,
-        meta: Some(member.meta[..].into()),
-        vsn: Some(member.versions[..].into()),
-    };
-    let mut bytes = Vec::new();
-    put(&mut bytes, Kind::Alive, |writer| alive.write(writer));
-    sim.inject(waiting, RawMessage { from: sim.addr(0), bytes, stream: false });
-
-    sim.run(20 * SECOND);
-    assert_eq!(sim.gossip_member(waiting, 1).unwrap().state, State::Alive);
-
-    sim.kill(1);
-    assert!(sim.until(60 * SECOND, SECOND, |sim| sim.status(waiting, 1) == Status::Failed));
-}
-
-#[test]
-fn slow_member_is_not_suspected_in_a_surge_but_dead_ones_fail() {
-    let mut sim = surge(Sim::new(6), |_| 0, |_, _| {});
+fn seed_that_stalls_in_a_mass_start_does_not_fail_but_dead_members_do() {
+    let mut sim = mass_start(Sim::new(6), |_| 0, |_, _| {});
     sim.stall_for(0, Stall::Frozen, 4 * SECOND);
-    sim.run(4 * SECOND);
-    assert!(sim.nodes().all(|node| node.gossip().stats().suspect == 0));
+    sim.run(15 * SECOND);
+    assert!(sim.nodes().all(|node| node.stats().failed == 0));
 
     sim.kill(1);
     sim.power_off(2);
     sim.stall(3, Stall::Frozen);
     let have_failed = |sim: &Sim| (4..NODES).all(|at| (1..4).all(|of| sim.status(at, of) == Status::Failed));
-    assert!(sim.until(120 * SECOND, SECOND, have_failed));
+    assert!(sim.until(12 * SECOND, SECOND, have_failed));
 }
 
 #[test]
-fn slow_seed_is_not_suspected_while_too_few_nodes_for_a_surge_join() {
-    let mut sim = Sim::converged(7, 40, &Sim::lan(0), Link::lan()).unwrap();
-    for at in 40..70 {
-        sim.add(Sim::lan(at)).unwrap();
+fn lists_that_differ_for_good_cause_no_lasting_traffic() {
+    let mut sim = Sim::new(14);
+    for at in 0..6 {
+        let mut config = Sim::lan(at);
+        config.gossip.push_pull_interval = Duration::ZERO;
+        if at == 3 {
+            config.gossip.limits.max_members = 4;
+        }
+        sim.add(config).unwrap();
         sim.join(at, 0);
-        sim.run(30 * MS);
+        sim.run(10 * MS);
     }
-    assert!(sim.until(30 * MS, 10 * MS, lists_all));
+    sim.run(20 * SECOND);
 
-    sim.stall_for(0, Stall::Frozen, 4 * SECOND);
-    sim.run(4 * SECOND);
+    let states = |sim: &Sim| sim.nodes().map(|node| node.gossip().stats().states_sent).sum::<u64>();
+    let before = states(&sim);
+    sim.run(60 * SECOND);
 
-    assert!(sim.nodes().all(|node| node.gossip().stats().suspect == 0));
+    assert_eq!((sim.node(3).unwrap().member_count(), states(&sim)), (4, before));
 }
 
 #[test]
