@@ -33,6 +33,9 @@ pub(crate) struct Explore {
     /// Run only the scenario with service discovery
     #[arg(long)]
     discovery: bool,
+    /// Run only the scenario with ordinary faults in clusters of many sizes
+    #[arg(long)]
+    gossip: bool,
 }
 
 /// Repeat a scenario, and print the trace of the nodes that broke a rule
@@ -62,6 +65,9 @@ pub(crate) struct Replay {
     /// Run the scenario with service discovery instead
     #[arg(long, conflicts_with_all = ["keep", "shrink", "theft", "admins"])]
     discovery: bool,
+    /// Run the scenario with ordinary faults instead
+    #[arg(long, conflicts_with_all = ["keep", "shrink", "theft", "admins", "discovery"])]
+    gossip: bool,
 }
 
 /// A scenario that depends only on its seed.
@@ -82,6 +88,8 @@ const DISCOVERY: SeededScenario = SeededScenario {
     subject: "service discovery",
     run: |seed, tracer| crate::discovery::run(seed, None, tracer),
 };
+const GOSSIP: SeededScenario =
+    SeededScenario { flag: "gossip", subject: "ordinary faults", run: crate::gossip::run };
 
 impl SeededScenario {
     fn trace(&self, seed: u64, nodes: Option<&Vec<usize>>) -> String {
@@ -100,7 +108,9 @@ impl Explore {
         silence_panics();
 
         let mut is_clean = true;
-        let runs_all = !self.theft && !self.admins && !self.discovery;
+        let kinds =
+            [(THEFT, self.theft), (ADMINS, self.admins), (DISCOVERY, self.discovery), (GOSSIP, self.gossip)];
+        let runs_all = !kinds.iter().any(|(_, is_chosen)| *is_chosen);
         if runs_all {
             let scenario = |seed| Scenario::draw(seed, self.nodes);
             is_clean &= self.search(
@@ -109,7 +119,7 @@ impl Explore {
                 |seed, violation| print_finding(&scenario(seed), violation.clone(), self.nodes, 60),
             );
         }
-        for (kind, is_chosen) in [(THEFT, self.theft), (ADMINS, self.admins), (DISCOVERY, self.discovery)] {
+        for (kind, is_chosen) in kinds {
             if runs_all || is_chosen {
                 is_clean &= self.search(
                     &format!("seeds with {}", kind.subject),
@@ -162,7 +172,12 @@ impl Replay {
         if let Some(keep) = &self.keep {
             scenario = scenario.keeping(keep);
         }
-        let kinds = [(&THEFT, self.theft), (&ADMINS, self.admins), (&DISCOVERY, self.discovery)];
+        let kinds = [
+            (&THEFT, self.theft),
+            (&ADMINS, self.admins),
+            (&DISCOVERY, self.discovery),
+            (&GOSSIP, self.gossip),
+        ];
         let kind = kinds.into_iter().find_map(|(kind, is_chosen)| is_chosen.then_some(kind));
         let result = kind.map_or_else(|| run_scenario(&scenario, None), |kind| (kind.run)(self.seed, None));
         if let (Err(violation), true) = (&result, self.shrink) {

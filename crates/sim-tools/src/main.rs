@@ -8,6 +8,7 @@ mod discovery;
 mod experiments;
 mod explore;
 mod fleet;
+mod gossip;
 mod lifeguard;
 mod state;
 mod sweep;
