@@ -110,6 +110,12 @@ pub trait Delegate {
         false
     }
 
+    /// Whether each member passes this message on byte for byte, so that a copy shows that its sender has it.
+    #[doc(hidden)]
+    fn is_forwarded_unchanged(&self, message: &[u8]) -> bool {
+        false
+    }
+
     /// Whether a member reads the digests of member lists.
     #[doc(hidden)]
     fn reads_list_digests(&self, member: &Identity) -> bool {

@@ -10,6 +10,7 @@ use crate::serf::message::Exchange;
 use crate::swim::{
     Backlog, Claim, Delegate, Identity, Instant, Notification, Recipient, Refusal, State, retransmit_limit,
 };
+use crate::wire::serf::MessageKind;
 
 impl Delegate for Layer {
     fn notify(&mut self, now: Instant, notification: Notification<'_>) {
@@ -116,6 +117,10 @@ impl Delegate for Layer {
 
     fn reads_parts(&self, member: &Identity) -> bool {
         mark::has_parts(&member.meta)
+    }
+
+    fn is_forwarded_unchanged(&self, message: &[u8]) -> bool {
+        matches!(MessageKind::split(message), Ok((MessageKind::UserEvent | MessageKind::Query, _)))
     }
 
     fn reads_list_digests(&self, member: &Identity) -> bool {

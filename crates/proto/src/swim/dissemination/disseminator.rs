@@ -1,7 +1,7 @@
 //! Gossip rounds, and broadcasts that are piggybacked on pings and acks.
 
 use alloc::vec::{IntoIter, Vec};
-use core::array;
+use core::{array, iter};
 
 use crate::swim::broadcast::{Backlog, Lane, Phase, Readers, Recipient};
 use crate::swim::command::CommandId;
@@ -9,7 +9,7 @@ use crate::swim::cx::Cx;
 use crate::swim::dissemination::fair_share::FairScheduler;
 use crate::swim::dissemination::pacing::Pacer;
 use crate::swim::dissemination::queue::{Order, TransmitQueue, retransmit_limit, urgent_transmissions};
-use crate::swim::dissemination::repeats::Repeats;
+use crate::swim::dissemination::repeats::{Echo, Repeats};
 use crate::swim::dissemination::route::{Route, Standing};
 use crate::swim::env::Env;
 use crate::swim::identity::{Address, Name, Peer};
@@ -110,11 +110,11 @@ impl Disseminator {
         self.lossy_until = env.now() + env.config().probe_interval.saturating_mul(LOSS_INTERVALS);
     }
 
-    /// Records that a peer has sent a datagram of gossip.
-    pub(crate) fn record_gossip(&mut self, env: &mut Env, view: &View, from: &Address) {
+    /// Records what a peer has sent. It is an echo if the peer is a neighbour.
+    pub(crate) fn record_echo(&mut self, env: &mut Env, view: &View, from: &Address, echo: Echo) {
         for direction in RingDirection::BOTH {
             if neighbour(view, direction).is_some_and(|slot| view.members()[slot].addr.same_socket(from)) {
-                self.repeats.record_echo(env, direction);
+                self.repeats.record_echo(env, direction, echo);
             }
         }
     }
@@ -390,11 +390,14 @@ impl Disseminator {
         // Each message travels on the first lane. Claims about members have their repairs instead.
         let is_first_lane =
             terms.iter().flatten().any(|to| to.lane.is_some_and(|lane| lane.index == Some(0)));
-        if is_first_lane && self.parts.iter().any(|message| message.first() == Some(&(Kind::User as u8))) {
-            let expects_echo = RingDirection::BOTH.map(|direction| {
-                neighbour(view, direction).is_some_and(|slot| echoes(cx, &view.members()[slot]))
-            });
-            self.repeats.record_sent(env, &self.parts, expects_echo);
+        if is_first_lane {
+            let sides = RingDirection::BOTH
+                .into_iter()
+                .filter(|side| neighbour(view, *side).is_some_and(|slot| echoes(cx, &view.members()[slot])));
+            let messages = || self.parts.iter().filter_map(|part| part.strip_prefix(&[Kind::User as u8]));
+            let awaited = sides.flat_map(|side| iter::repeat(side).zip(messages()));
+            let awaited = awaited.map(|(side, message)| (side, Echo::of(cx.delegate, message))).collect();
+            self.repeats.record_sent(env, &self.parts, awaited);
         }
         Some(GossipDatagram { to: member.peer(), parts: &self.parts, encoding })
     }

@@ -16,5 +16,5 @@ pub(super) mod disseminator;
 pub(super) mod fair_share;
 mod pacing;
 pub(super) mod queue;
-mod repeats;
+pub(super) mod repeats;
 pub(super) mod route;

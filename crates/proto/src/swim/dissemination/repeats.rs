@@ -4,15 +4,18 @@
 //! each message from both sides, and that echo acknowledges it without a further datagram. If a side stays silent, something
 //! is lost or down, and the node sends its datagram again, to more members.
 //!
-//! Any gossip counts as an echo, because a node encodes some messages anew. That hides losses while messages follow each
-//! other closely. The probes notice those.
+//! The echo of an event or a query is that very message, because nothing else would bring a lost one. For other messages any
+//! gossip counts, because a node encodes some of them anew. The digests on probes make up for the losses that this hides.
 
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::swim::delegate::Delegate;
 use crate::swim::env::Env;
 use crate::swim::link::parts::Parts;
 use crate::swim::members::table::RingDirection;
+use crate::swim::origin::fnv1a;
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
 
@@ -25,11 +28,28 @@ const EARLY_ECHO_PART: u32 = 4;
 /// repeated as a whole.
 const WAITING_MAX: usize = 3;
 
+/// Most early echoes that are remembered. A forgotten one only causes a repeat.
+const HEARD_MAX: usize = 128;
+
+/// What shows that a neighbour has a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Echo {
+    AnyGossip,
+    /// The message with this hash.
+    Message(u64),
+}
+
+impl Echo {
+    pub(crate) fn of(delegate: &dyn Delegate, message: &[u8]) -> Self {
+        if delegate.is_forwarded_unchanged(message) { Self::Message(fnv1a(message)) } else { Self::AnyGossip }
+    }
+}
+
 /// The datagrams that wait for their echoes.
 #[derive(Debug, Default)]
 pub(super) struct Repeats {
-    /// When the neighbour in each [`RingDirection`] has last sent gossip.
-    last_echo: [Option<Instant>; 2],
+    /// The latest echoes, oldest first.
+    heard: VecDeque<(RingDirection, Echo, Instant)>,
     /// In the order of their deadlines.
     waiting: VecDeque<Repeat>,
 }
@@ -37,34 +57,46 @@ pub(super) struct Repeats {
 #[derive(Debug)]
 struct Repeat {
     parts: Parts,
-    /// For each [`RingDirection`], whether the echo is missing.
-    is_silent: [bool; 2],
+    missing: Vec<(RingDirection, Echo)>,
     due: Instant,
     expires: Instant,
 }
 
 impl Repeats {
-    /// Keeps a datagram until the neighbours in these directions have sent gossip too.
-    pub(super) fn record_sent(&mut self, env: &mut Env, parts: &Parts, expects_echo: [bool; 2]) {
+    /// Keeps a datagram until the neighbours in these directions have sent these echoes.
+    pub(super) fn record_sent(
+        &mut self,
+        env: &mut Env,
+        parts: &Parts,
+        mut missing: Vec<(RingDirection, Echo)>,
+    ) {
         let interval = env.config().gossip_interval;
         let earliest = env.now() - env.wait(interval / EARLY_ECHO_PART);
-        let is_silent =
-            [0, 1].map(|side| expects_echo[side] && self.last_echo[side].is_none_or(|at| at < earliest));
-        if !is_silent.contains(&true) || self.waiting.len() == WAITING_MAX {
+        for (side, echo, at) in &self.heard {
+            if *echo != Echo::AnyGossip || *at >= earliest {
+                missing.retain(|awaited| *awaited != (*side, *echo));
+            }
+        }
+        if missing.is_empty() || self.waiting.len() == WAITING_MAX {
             return;
         }
 
         let lifetime = Duration::try_from_secs_f64(interval.as_secs_f64() * LIFETIME_INTERVALS);
         let (due, expires) = (env.now() + env.wait(interval), env.now() + lifetime.unwrap_or(interval));
-        self.waiting.push_back(Repeat { parts: parts.clone(), is_silent, due, expires });
+        self.waiting.push_back(Repeat { parts: parts.clone(), missing, due, expires });
         self.set_timer(env);
     }
 
-    pub(super) fn record_echo(&mut self, env: &mut Env, direction: RingDirection) {
-        self.last_echo[direction as usize] = Some(env.now());
+    pub(super) fn record_echo(&mut self, env: &mut Env, side: RingDirection, echo: Echo) {
+        self.heard.retain(|heard| (heard.0, heard.1) != (side, echo));
+        if self.heard.len() == HEARD_MAX {
+            self.heard.pop_front();
+        }
+        self.heard.push_back((side, echo, env.now()));
+
         self.waiting.retain_mut(|repeat| {
-            repeat.is_silent[direction as usize] = false;
-            repeat.is_silent.contains(&true)
+            repeat.missing.retain(|awaited| *awaited != (side, echo));
+            !repeat.missing.is_empty()
         });
         self.set_timer(env);
     }
@@ -95,12 +127,14 @@ impl Repeats {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec::Vec;
-
     use super::*;
     use crate::swim::fixtures::env;
 
     const MS: Duration = Duration::from_millis(1);
+
+    fn from_both(echo: Echo) -> Vec<(RingDirection, Echo)> {
+        RingDirection::BOTH.map(|side| (side, echo)).into()
+    }
 
     /// The milliseconds at which a datagram is repeated, if each deadline is handled this late.
     fn times(repeats: &mut Repeats, env: &mut Env, delay: Duration) -> Vec<u128> {
@@ -117,9 +151,23 @@ mod tests {
         let both = [RingDirection::Forwards, RingDirection::Backwards];
         for (echoes, expected) in [(&both[..1], &[200, 400][..]), (&both, &[])] {
             let (mut env, mut repeats) = (env(), Repeats::default());
-            repeats.record_sent(&mut env, &Parts::default(), [true; 2]);
+            repeats.record_sent(&mut env, &Parts::default(), from_both(Echo::AnyGossip));
 
-            echoes.iter().for_each(|direction| repeats.record_echo(&mut env, *direction));
+            echoes.iter().for_each(|direction| repeats.record_echo(&mut env, *direction, Echo::AnyGossip));
+
+            assert_eq!(times(&mut repeats, &mut env, Duration::ZERO), expected);
+        }
+    }
+
+    #[test]
+    fn only_the_same_query_is_its_echo_even_if_it_came_first() {
+        for (heard, expected) in
+            [(Echo::Message(1), &[][..]), (Echo::Message(2), &[200, 400]), (Echo::AnyGossip, &[200, 400])]
+        {
+            let (mut env, mut repeats) = (env(), Repeats::default());
+            repeats.record_echo(&mut env, RingDirection::Backwards, heard);
+            repeats.record_sent(&mut env, &Parts::default(), from_both(Echo::Message(1)));
+            repeats.record_echo(&mut env, RingDirection::Forwards, heard);
 
             assert_eq!(times(&mut repeats, &mut env, Duration::ZERO), expected);
         }
@@ -128,7 +176,7 @@ mod tests {
     #[test]
     fn stalled_node_sends_no_old_repeat() {
         let (mut env, mut repeats) = (env(), Repeats::default());
-        repeats.record_sent(&mut env, &Parts::default(), [true; 2]);
+        repeats.record_sent(&mut env, &Parts::default(), from_both(Echo::AnyGossip));
 
         assert_eq!(times(&mut repeats, &mut env, 301 * MS), []);
     }

@@ -5,6 +5,7 @@ use crate::swim::broadcast::Phase;
 use crate::swim::cx::Cx;
 use crate::swim::detector::timed_ping::read_ping;
 use crate::swim::dissemination::disseminator::Reach;
+use crate::swim::dissemination::repeats::Echo;
 use crate::swim::exchange::list_repair::ListDigest;
 use crate::swim::identity::{Address, Peer};
 use crate::swim::link::codecs::Encoding;
@@ -43,7 +44,7 @@ impl Gossip {
         self.link.restore_unpacker(unpacker);
 
         if is_gossip {
-            self.disseminator.record_gossip(&mut self.env, &self.view, from);
+            self.disseminator.record_echo(&mut self.env, &self.view, from, Echo::AnyGossip);
         }
         self.send_acks(cx);
     }
@@ -83,7 +84,12 @@ impl Gossip {
             Kind::Alive => self.receive_alive(cx, from, &Alive::read(reader)?, read_pause(body)),
             Kind::Suspect => self.receive_suspect(cx, from, &Accusation::read(reader)?),
             Kind::Dead => self.receive_dead(cx, from, &Accusation::read(reader)?, read_evidence(body)),
-            Kind::User => cx.notify_message(from, body),
+            Kind::User => {
+                if let echo @ Echo::Message(_) = Echo::of(cx.delegate, body) {
+                    self.disseminator.record_echo(&mut self.env, &self.view, from, echo);
+                }
+                cx.notify_message(from, body);
+            }
             _ => return Err(Malformed::UnexpectedKind(kind)),
         }
         Ok(())
