@@ -20,8 +20,9 @@ const ARRIVALS_FOR_STATE: usize = 3;
 impl Gossip {
     /// Records the join of a member. Returns whether this node passes it on.
     pub(super) fn record_join(&mut self, cx: &Cx<'_>, name: &[u8]) -> bool {
-        // A cluster of other programs depends on gossip.
-        let is_reader = self.view.members().get(name).is_some_and(|it| cx.delegate.reads_list_digests(it));
+        // Only digests make up for a withheld join, and other programs take no part in them.
+        let reads = |member: &Member| cx.delegate.reads_list_digests(member);
+        let is_reader = reads(self.view.local()) && self.view.members().get(name).is_some_and(reads);
         self.join_budget.record_join(&self.env);
         let is_passed_on = !is_reader || !self.join_budget.is_exceeded(&self.env);
 
