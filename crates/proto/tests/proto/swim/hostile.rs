@@ -157,7 +157,8 @@ fn story(deeds: Vec<Action>, config: Config) {
     rig.forget();
     let asks = seal(&ping(77, "me", None), b"", key.as_ref(), false, false);
     rig.receive(&asks);
-    assert!(matches!(&rig.sent[0].1[0], Decoded::Ack { seq: 77, .. }));
+    // An accusation precedes the ack if the story has left a failed member without a name.
+    assert!(rig.sent.iter().any(|(_, messages)| matches!(messages[0], Decoded::Ack { seq: 77, .. })));
 }
 
 impl Rig {
