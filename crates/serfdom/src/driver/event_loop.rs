@@ -124,12 +124,16 @@ impl<H: EventHandler> EventLoop<H> {
                 break;
             }
 
-            // The program may follow its change with another one. If that comes first, both share their datagrams.
             let now = self.clock.now();
-            let is_round_due =
-                self.deadline.is_some_and(|next| next.reason == Reason::Gossip && next.at <= now);
+            let awaits_input = match self.deadline.filter(|next| next.at <= now).map(|next| next.reason) {
+                // The program may follow its change with another one. If that comes first, both share their datagrams.
+                Some(Reason::Gossip) => has_run_requests,
+                // The end of a stream may follow a full state, and shows that its sender may have given up.
+                Some(Reason::PushPull) => true,
+                _ => false,
+            };
             // Under a flood of packets this loop never waits, and the program's tasks may share the thread.
-            if now.since(self.woke_at) >= LONG_TURN || (has_run_requests && is_round_due) {
+            if now.since(self.woke_at) >= LONG_TURN || awaits_input {
                 yield_to_sockets().await;
             } else {
                 yield_now().await;
