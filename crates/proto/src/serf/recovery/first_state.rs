@@ -191,6 +191,11 @@ impl FirstState {
     }
 }
 
+fn settling_time(cx: &Context) -> Duration {
+    let intervals = cx.config().gossip.probe_interval.min(SETTLING_MAX).mul_f64(SETTLING_INTERVALS);
+    intervals.clamp(SETTLING_MIN, SETTLING_MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -216,9 +221,4 @@ mod tests {
         first.schedule_fetch(cx, members.table(), &cutoff, Duration::ZERO);
         assert!(first.has_rejoined() && first.next_fetch().is_none());
     }
-}
-
-fn settling_time(cx: &Context) -> Duration {
-    let intervals = cx.config().gossip.probe_interval.min(SETTLING_MAX).mul_f64(SETTLING_INTERVALS);
-    intervals.clamp(SETTLING_MIN, SETTLING_MAX)
 }
