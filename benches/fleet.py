@@ -2,7 +2,7 @@
 """Hundreds of real agents on this machine: their start, an event, a tenth that is killed, its return, and a long run.
 
     fleet.py --agents 300 target/release/serf /usr/bin/serf
-    fleet.py --agents 1000 --minutes 60 target/release/serf
+    fleet.py --agents 300 --minutes 60 target/release/serf
 
 Each agent has a key, and joins the first three. Ours also have three services. All share the cores of the machine, so
 this also tests a cluster whose hosts are short of processor time. They run on the loopback interface of a network namespace.

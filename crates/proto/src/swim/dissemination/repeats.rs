@@ -27,7 +27,6 @@ const EARLY_ECHO_PART: u32 = 4;
 /// Most datagrams that wait. A neighbour may never send an echo, for example an older release, and a burst beside it would be
 /// repeated as a whole.
 const WAITING_MAX: usize = 3;
-
 /// Most early echoes that are remembered. A forgotten one only causes a repeat.
 const HEARD_MAX: usize = 128;
 
@@ -63,7 +62,7 @@ struct Repeat {
 }
 
 impl Repeats {
-    /// Keeps a datagram until the neighbours in these directions have sent these echoes.
+    /// Keeps a datagram until each of the `missing` echoes has come from its neighbour. Some may have come already.
     pub(super) fn record_sent(
         &mut self,
         env: &mut Env,
