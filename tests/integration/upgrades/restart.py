@@ -114,7 +114,9 @@ def no_request_fails(urls: list[str]) -> Iterator[None]:
             yield
         finally:
             is_over.set()
-        print(f"{sum(load.result() for load in loads)} requests, none failed")
+        counts = [load.result() for load in loads]
+        assert all(counts), f"an address got no request: {dict(zip(urls, counts, strict=True))}"
+        print(f"{sum(counts)} requests, none failed")
 
 
 def put(url: str, body: object = None) -> None:
