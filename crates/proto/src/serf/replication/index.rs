@@ -1,4 +1,10 @@
-//! The hashes of entries, by the position of their keys. Two nodes compare their sums to find differences.
+//! Checksums that let two nodes find out where their entries differ, without sending the entries.
+//!
+//! A hash of each key gives its *position*, and the positions are divided into 256 buckets, so a key falls
+//! into the same bucket on every node. The index adds up the hashes of the entries in each bucket, and the
+//! total of these sums is the *digest*. Two nodes compare their digests first, then their 256 sums, and look
+//! at single entries only in the buckets that differ. A sum is cheap to keep current: a change subtracts the
+//! old hash and adds the new one.
 
 use alloc::vec::Vec;
 use core::ops::Bound;

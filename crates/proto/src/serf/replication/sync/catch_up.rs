@@ -1,13 +1,19 @@
-//! Whether this node has caught up with its cluster.
+//! Decides when a node that has just started knows enough to serve reads.
 //!
-//! A node has caught up with a set when it has all entries of a peer that has caught up. If no peer has, it needs
-//! the entries of all live peers. For shared values, these must outnumber the absent members and silent seeds. Until then it
-//! asks more and more peers for their digests.
+//! An empty store looks the same whether the cluster has no values or this node hasn't received them yet, and
+//! a template that mixed up the two would render its defaults. So reads wait until the node has *caught up*.
+//! In a running cluster that's simple: the node needs all entries of one peer that has caught up itself.
 //!
-//! In a large cluster, only the first few nodes by name ask many peers at once. The others catch up with them.
+//! When a whole cluster starts at once, there is no such peer. The node then *consults* every live peer,
+//! which means that it gets all of that peer's entries. For shared values, the node and these peers must also
+//! be more than half of the cluster, counting absent members and seeds that haven't answered. Otherwise they
+//! may be a small group that is cut off from the newest values. The node asks more peers in each round. In a
+//! large cluster, only the first few nodes by name ask many at once, and the others catch up with those.
 //!
-//! A complete disk makes the values readable before that. It is no proof for others: the disk may be old. After
-//! `stale_after`, the node serves the values of any complete disk that it can reach, as possibly stale.
+//! Two exceptions keep a node useful while it waits. If its own disk was complete at some time, the values
+//! are readable at once. And after `stale_after`, it serves the values of any complete disk that it can
+//! reach, marked as possibly stale. Neither counts as having caught up, because a disk may be old, and peers
+//! must not take it for the current state.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;

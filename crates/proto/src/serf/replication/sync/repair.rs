@@ -1,12 +1,20 @@
 //! The repair of one set: this node pulls the entries that a peer has and it lacks.
 //!
+//! Different digests show that two nodes disagree, but not where. So this node asks the peer, called the
+//! *source*, for the sums of its buckets. For the buckets that differ, it then sends the hashes of its own
+//! entries, and the source replies with the entries that aren't among them:
+//!
 //! ```text
 //!   digests differ ─► request the sums ─► pull the buckets that differ, page by page ─► done
 //! ```
 //!
-//! Each request names what this node has, so the peer keeps no state. At most one repair runs at a time.
+//! Each request is complete in itself, so the source keeps no state. A repair only pulls: if the source lacks
+//! something too, it runs its own. A node runs one repair at a time for each set, and pauses longer while
+//! repairs find nothing, because some differences can't be repaired.
 //!
-//! A peer with a higher floor has forgotten deletions. Its repair also finds the keys below that floor that it lacks.
+//! A source with a higher floor has forgotten deletions that this node may have missed (`values/floor.rs`).
+//! The only trace of such a deletion is that the source lacks the key. So the repair also lists this node's
+//! keys up to that floor which the source doesn't have, and the caller decides which of them to drop.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -1,7 +1,12 @@
 //! The date that this node stamps its writes with, and the members whose clocks are wrong.
 //!
-//! Digests carry the sender's date. A delayed message looks like a slow clock, so a difference counts only after a
-//! question with a quick reply. A node that most of its peers outvote uses their date.
+//! The higher stamp wins, so a node whose clock is an hour ahead would win against writes that others make up
+//! to an hour later, unless they have seen its entry. To notice that, digests carry the sender's date. A date
+//! that looks wrong proves nothing yet, because a delayed message looks just like a slow clock. So this node
+//! asks the peer directly, and only believes a reply that comes back quickly.
+//!
+//! The known clocks then vote. If more than half of them, counting this node's own, agree on another date,
+//! this node adds the difference to its stamps. It never sets the system's clock.
 
 use alloc::vec::Vec;
 use core::mem;

@@ -1,7 +1,12 @@
-//! Finds out whether peers have the shared values of this node.
+//! Finds out whether peers have the shared values of this node, even while writes continue.
 //!
-//! Under constant writes, two nodes never have the same digest. But a bucket that has been equal once had all that this
-//! node had in it before. So the node asks a peer for its sums, until each bucket has been equal once.
+//! The obvious test is to wait for equal digests, but under constant writes that moment may never come. So a
+//! comparison looks at the 256 buckets separately. Once a peer's sum for a bucket has matched, the peer has
+//! everything that this node had in that bucket, or a newer version of it, and later writes don't change
+//! that. This node therefore asks for the sums again and again, and ticks off each bucket that matches. The
+//! peer has *agreed* when no bucket is left open, even if they never all matched at the same time.
+//!
+//! A comparison moves no entries itself. That's left to gossip and repairs.
 
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -1,8 +1,17 @@
 //! Writes that wait until further members have them.
 //!
-//! A member may have a version with a higher stamp that was written earlier, by a wrong clock. The write would be
-//! confirmed, and in effect nowhere. So it is repeated above that stamp. A version that has reached the member only
-//! after the write may be a reaction to it, and stays.
+//! The writer sends its entry to as many members as it needs, and each replies with the stamp that it now has
+//! for the key. Usually that's the stamp of the write. A higher one means that the write has lost against
+//! another version, and there are two ways for that to happen.
+//!
+//! The other version may have been written later, perhaps in reaction to this write. Then it should win, and
+//! the reply counts as a copy. Or it was written earlier, by a node whose clock is ahead. Confirming the
+//! write would then report success for a value that nobody will read, so the writer *repeats* it with a stamp
+//! above that version.
+//!
+//! Stamps can't tell these cases apart, but durations can, because they don't depend on what a clock shows.
+//! The member also reports how long it has had its version. If that is longer than the write has been
+//! waiting, the version was there first.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;

@@ -1,4 +1,10 @@
-//! What the messages of peers mean for the values: their lineage, entries, sums and dates.
+//! Applies the messages of peers to the shared values.
+//!
+//! The header of each message about values carries the sender's *lineage*: its cluster ID, and the floor up
+//! to which it has forgotten deletions. The lineage decides how far the rest of the message counts. Another
+//! cluster's message is ignored (`kinship.rs`), and a sender with a lower floor may offer keys that have
+//! since been deleted (`floor.rs`). This file makes those checks, and passes entries, sums and dates on to
+//! the part that waits for them.
 
 use alloc::vec::Vec;
 
@@ -27,7 +33,9 @@ impl Values {
         if self.kinship.lineage().cluster != cluster {
             self.rounds.abort(cx, 0);
         }
-        // A cluster with this node's own ID may have deleted its keys: the disk is a copy from before the first join.
+        // The keys that this node wrote before its first exchange are new to the cluster, so an older floor
+        // must not remove them. That doesn't hold if the cluster already has this node's ID: the disk is then
+        // a copy from before the first join, and the cluster may have deleted those keys since.
         let is_exchange = header.cluster != 0 || self.has_values();
         if is_exchange && self.kinship.record_exchange() && header.cluster != cluster {
             self.bring_all_keys(cx);
@@ -49,15 +57,19 @@ impl Values {
         is_kin
     }
 
-    /// The header of a peer as a node that enforces roles reads it. Headers are unsigned, so they must neither raise its
-    /// floor nor move it to another cluster. The proofs keep foreign values out.
+    /// Replaces the lineage in a peer's header with this node's own, for a node that enforces roles.
+    ///
+    /// Headers are unsigned, so any member could forge a high floor to erase values, or another cluster ID to
+    /// split the cluster. Such a node doesn't need the ID to keep foreign values out, because they lack a
+    /// valid signature.
     pub(crate) fn without_lineage<'a>(
         &mut self,
         cx: &mut Context,
         table: &Table,
         header: Header<'a>,
     ) -> Header<'a> {
-        // The ID is only a label then.
+        // This node still takes the peer's ID if that one wins. But it ignores the result of `meet`, because
+        // here a different ID must not stop the exchange.
         let label = Header {
             cluster: header.cluster,
             is_settled: header.is_settled,

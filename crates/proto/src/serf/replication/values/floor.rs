@@ -1,4 +1,22 @@
-//! When entries are removed: below a new floor, after a move to another cluster, and after a collection.
+//! Forgets old deletions, without letting the deleted keys come back.
+//!
+//! A deletion is stored as an entry, a tombstone, so that it can win against the old value on a node that was
+//! away. Tombstones can't pile up for ever, but a node that simply dropped one would take the old value for
+//! news. So the cluster agrees on a stamp, the *floor* (`rounds.rs`), and forgets all deletions up to it.
+//! From then on, a missing key speaks for itself: if a value is older than the floor, and a node with that
+//! floor doesn't have the key, the key was deleted.
+//!
+//! Say that a node goes offline with a key of stamp 10. The others delete the key at 20, and later raise the
+//! floor to 30. When the node returns, they refuse its key. The node takes their floor in a repair, finds
+//! that they lack the key, and drops it too.
+//!
+//! That reasoning is wrong for a key that the cluster has never seen. So a node keeps the keys that it has
+//! brought into the cluster after the floor's date (`KeysBeforeJoin`), and a majority keeps its values
+//! against the floor of a few returning members (`reunion.rs`). Any value that is dropped goes to the driver,
+//! so that an operator can restore it.
+//!
+//! This file also removes entries for two other reasons: a move to another cluster, and a *collection*, in
+//! which the admin key signs the floor of a cluster with roles.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;

@@ -1,7 +1,13 @@
-//! Waits until peers have all shared values of this node: before it ends, and on request.
+//! Waits until peers have all shared values of this node: before it stops, and on request.
 //!
-//! Gossip drops entries of a large import, and a repair ends with its source. So a node that ended at once would take
-//! confirmed writes with it.
+//! A write that asks for no further copies is confirmed as soon as this node has stored it, and reaches the
+//! others afterwards. Gossip can't carry all of a large import, and a repair only works while its source is
+//! running. So a node that stopped at once could take confirmed writes with it.
+//!
+//! In the *handover*, a stopping node lets its last writes take effect, and then waits until one peer has
+//! stored all its values (`comparison.rs`). The wait is bounded, because a service manager would kill the
+//! process anyway. A *flush* is the same wait on a node that keeps running, for as many copies as the caller
+//! wants.
 
 use alloc::vec::Vec;
 use core::mem;

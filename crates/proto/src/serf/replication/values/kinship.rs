@@ -1,9 +1,18 @@
-//! Whether the values of a peer belong to the same cluster as those of this node.
+//! Decides whether the values of a peer belong to the same cluster as those of this node.
 //!
-//! A node takes a provisional cluster ID from its first value. Of two provisional IDs the lower one wins, and a settled
-//! one wins against both. So nodes that have written alone merge by themselves. Two settled IDs exchange no values.
+//! Replication merges whatever it meets. If a staging machine joined production by mistake, the two stores
+//! would mix for good. So the values carry a *cluster ID*, and two established clusters exchange no values
+//! until an operator merges them or discards one side. Peers that this node exchanges values with are its
+//! *kin*, and those with another established ID are *foreign*.
 //!
-//! A new node in a cluster with two IDs takes that of two thirds of the members, or else that of its seeds.
+//! Nobody configures the ID, and the nodes of a new cluster may each write before they meet. So an ID begins
+//! as *provisional*: a node derives it from its oldest entry, and gives it up for a lower or a settled one.
+//! Once all live members have the same ID, a round makes it *settled* (`rounds.rs`), and from then on only an
+//! operator can change it.
+//!
+//! A new node that finds two settled IDs has to choose. It takes the ID of more than two thirds of the
+//! members. If there is none, it takes the ID of the seeds that it has joined, unless a third of the members
+//! or fewer have that one.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -78,7 +87,8 @@ impl Kinship {
         self.foreign.contains_key(name)
     }
 
-    /// Whether the foreign peers are at least as many as the members of this node's own cluster.
+    /// Whether this node's ID is settled, and the foreign peers are at least as many as the members of its
+    /// own cluster.
     pub(super) fn is_apart(&self) -> bool {
         self.lineage.is_settled && self.foreign.len() > self.kin.len()
     }
@@ -127,6 +137,7 @@ impl Kinship {
         self.announce(cx);
     }
 
+    /// Whether this node's ID is settled, and a third of the members or more have another one.
     fn is_contested(&self) -> bool {
         self.lineage.is_settled && 2 * self.foreign.len() > self.kin.len()
     }
@@ -167,10 +178,16 @@ impl Kinship {
         let own = self.lineage;
         if header.cluster != own.cluster || own.cluster == 0 {
             let is_seed = || self.seeds.iter().any(|seed| table.is_member_at(seed, header.from));
+            // The sender may be on the wrong side of two clusters: its ID is that of a third of the members
+            // or fewer, or it lacks a clear majority and the sender isn't one of this node's seeds.
             let is_in_doubt = header.is_outnumbered || (header.is_contested && !is_seed());
-            // Version 0.1 has no ID.
+            // This node may be on the wrong side itself, so it waits until the sender has chosen its side. A
+            // sender without an ID may run version 0.1, which never gets one, so it is only refused if this
+            // node's side has no majority.
             let is_unsure = if header.cluster == 0 { self.is_apart() } else { self.is_contested() };
-            // A disk from elsewhere must not capture a cluster that has not settled its ID yet.
+            // A settled ID normally wins against a provisional one. But a single disk from another cluster
+            // must not take over a young cluster that is already running, so the settled side must have
+            // caught up too.
             let is_capture = match (own.is_settled, header.is_settled) {
                 (true, false) => header.is_shared && !self.is_shared(),
                 (false, true) => self.is_shared() && !header.is_shared,

@@ -1,4 +1,12 @@
-//! Before a record takes rights away, this node and its live peers must have stored the same values.
+//! Compares the values with the live peers, before an admin's record takes rights away.
+//!
+//! A revocation, a narrower role or a collection makes some stored values invalid, so the admin's node signs
+//! those again first (`writes/batch/records.rs`). It can only sign the values that it has, and its signatures
+//! must survive if it dies halfway. A *preparation* covers both, by waiting until this node and each live
+//! peer have stored the same values.
+//!
+//! A peer that doesn't agree in time is reported as unconfirmed. That stops a collection unless it's forced,
+//! but not a revocation, because a stolen machine could otherwise keep its rights by answering slowly.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

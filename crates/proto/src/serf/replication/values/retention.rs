@@ -1,4 +1,13 @@
-//! The values that this node has accepted, and that the records no longer allow.
+//! The values that this node has accepted, but that the admin key's records no longer allow.
+//!
+//! After a revocation or a narrower role, peers refuse every value that was signed with the lost right. They
+//! can't make an exception for old values, because a thief can choose any stamp. The admin signs the affected
+//! values again beforehand, but can miss some, for example on a member that was cut off. Dropping those would
+//! lose data, and offering them to peers would keep the digests different for ever.
+//!
+//! So such a value is *retained*: it stays readable on this node, but is left out of the digest and of
+//! repairs, until an admin signs it or a write replaces it. A value that a signed floor covers is *collected*
+//! instead. It's hidden from peers in the same way, but only until it's due to be dropped.
 
 use alloc::vec::Vec;
 use core::iter;

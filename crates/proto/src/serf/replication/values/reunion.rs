@@ -1,4 +1,13 @@
-//! The return of expired members, which may have raised a floor without this node.
+//! Protects the values of the majority when a few members return from a very long partition.
+//!
+//! Absent members stop counting after `reconnect_timeout`. After that, a few machines that were cut off can
+//! take themselves for the whole cluster, and raise their floor. When they return, the usual rule would make
+//! everyone else drop each older key that the few don't have, including what the majority wrote during the
+//! partition (`floor.rs`).
+//!
+//! So this node notes which expired members have just returned. If a higher floor arrives soon afterwards,
+//! and more than half of the cluster was already with this node, it takes the floor but keeps its values. The
+//! price is that keys which only the few had deleted come back.
 
 use core::time::Duration;
 

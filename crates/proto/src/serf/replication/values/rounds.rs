@@ -1,7 +1,14 @@
 //! The two decisions that need all live members: settling the cluster ID, and raising the floor.
 //!
-//! The member with the lowest name compares its entries up to a stamp with those of each peer. The other members learn
-//! the result from its digests.
+//! Neither can be taken back, so a node must not make them alone. The member with the lowest name begins a
+//! *round*, in which it asks every live peer. To settle the ID, each peer only has to have that ID and the
+//! same floor. To raise the floor, each must also have the same entries up to the proposed stamp, so that
+//! none of them still needs a deletion that is about to be forgotten.
+//!
+//! The live members must also be more than half of the cluster, counting the absent ones, so that the two
+//! sides of a partition can't both decide. An operator can force a round without that majority. There is no
+//! message for the result: the other members see the settled ID or the new floor in the header of the next
+//! digests.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -60,8 +67,12 @@ struct Voter {
 }
 
 impl Voter {
-    /// Two bare majorities may share only this member. With a lost or restored disk, it would vote in both. Half of the
-    /// cluster, without itself, includes another member of each earlier majority.
+    /// Why this member's vote can't be trusted yet, if some members are absent.
+    ///
+    /// A majority is safe because it overlaps with every earlier one, so some member remembers the earlier
+    /// floor. But the overlap may be this member alone, and it may have lost its disk or restored an old one
+    /// without knowing. So since its start, it must have compared its floor with peers that make up half of
+    /// the cluster. Those include another member of each earlier majority.
     fn find_obstacle(&self, present: usize, size: usize) -> Option<Obstacle> {
         let witnesses = self.witnesses.max(present.saturating_sub(1));
         (present < size && !is_at_least_half(witnesses, size)).then(|| Obstacle::Restarted(self.name.clone()))

@@ -1,4 +1,12 @@
-//! Adds records, and signs the values again that they make invalid. Otherwise no new member would receive those.
+//! Adds a record of the admin key, and signs the values again that the record makes invalid.
+//!
+//! Peers refuse a value whose signer has lost its right, so after a revocation no new member would receive
+//! what the revoked machine has written. The admin's node therefore puts its own signature on those values,
+//! and it does so before it publishes the record, so that it can crash at any step without losing them.
+//!
+//! The write goes through stages. It compares the values with the live peers, and signs the affected ones. It
+//! repeats those two steps until nothing is left to sign, but only a few times, because a member may keep
+//! writing. Then it publishes the record, and finally signs the values that have arrived in the meantime.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
