@@ -1,4 +1,17 @@
-//! The arithmetic of indexes. The README of this crate's source has the reasons.
+//! Computes the index of a result, which Consul's clients send back to wait for a change.
+//!
+//! In Consul, the index is a position in the servers' shared log, so it rises with every change and means the
+//! same on every agent. Serfdom has no such log. A local counter would rise, but mean nothing to the next
+//! agent behind a load balancer. A hash of the result would be the same everywhere, but wouldn't rise.
+//!
+//! So an index is both: a counter whose low 12 bits are a *fingerprint* of the result. When the result
+//! changes, the index moves up to the next number with the new fingerprint. An agent can then tell from
+//! another agent's index whether the client already has its result, and raises its own index to match, so
+//! that the client never sees it fall.
+//!
+//! If two agents have different results, a client that alternates between them makes each one outbid the
+//! other without a pause. These *conflicts* are counted, and after a few of them the client has to wait
+//! briefly for its answer. `crates/agent/src/README.md` lists what each kind of client needs from an index.
 
 use std::sync::Arc;
 
@@ -105,7 +118,9 @@ impl Revision {
         if known < RAISE_MAX {
             return self.index < known;
         }
-        // Such an index raises none, but still counts as a conflict.
+        // The client's index is too high to continue from, so the result keeps its own. But if the client has
+        // another result with a higher index, `raised_to` must still count the conflict. Otherwise a client
+        // between two agents that disagree would never be slowed down.
         self.index < known & INDEX_MAX && !self.has_fingerprint_of(known) && self.conflicts <= CONFLICTS_MAX
     }
 

@@ -1,4 +1,13 @@
-//! The check before a rotation: which members receive the key, and whether one would be locked out.
+//! The check before a key rotation: which members receive the new key, and whether one would be locked out.
+//!
+//! A rotation ends by removing the old key, and a member that has missed the new one can't talk to the
+//! cluster after that. So the plan looks for such members before any key changes, for example one that has
+//! failed, or that would lose the key in a restart. A failed member with a valid invitation is usually no
+//! obstacle, because it fetches the key when it returns.
+//!
+//! The plan also chooses how the key travels. Gossip works with every agent, but anyone with the old key can
+//! read it. So a rotation that has to shut a machine out sends the key *directly*, in a call to each
+//! remaining member.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,12 @@
-//! Which members a batch can take out of service without an outage.
+//! Decides which members a batch of a rolling deploy can take out of rotation without an outage.
+//!
+//! Members that can replace each other form a *group*, usually because they run the same service. A batch may
+//! take a member only if each protected group that the member serves keeps another one in rotation. Taking a
+//! member counts it as out at once, so two members of one batch can't stand in for each other.
+//!
+//! The agent's list can be out of date, so a replacement that looks healthy may have just failed. The deploy
+//! therefore tests a few replacements directly before it relies on them, and a member that doesn't answer
+//! replaces nobody.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
