@@ -41,7 +41,7 @@ const UNKNOWN_KEYRING_FILE: &str = "does not report whether it has a keyring_fil
 const REPLACE_BEFORE_START: &str = "replace their keyring_file before they start: with the old key, they would join \
     the excluded machine, and `serf keys -install` would send it the new key";
 const NO_CALLS: &str = "can receive a key only through gossip, where an excluded member reads it (HashiCorp's Serf, \
-    Serfdom 48e933f, an embedded node without the feature 'trust', or tags that leave no room for the mark); \
+    an early Serfdom 0.1.0, an embedded node without the feature 'trust', or tags that leave no room for the mark); \
     upgrade it, or block the excluded machines in \
     the firewall of every member, remove them with `serf force-leave -prune`, and run `serf keys -rotate`";
 
