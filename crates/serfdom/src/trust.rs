@@ -2,7 +2,7 @@
 //!
 //! An [`AdminKey`] signs roles and invitations, and no node needs it to run. Each node starts with its
 //! [`Credential`] in [`Config::credential`](crate::proto::serf::Config::credential). It then signs what it sends, and checks
-//! what it receives. Agents use the same credentials, and `docs/reference/trust.md` has the rules and their limits.
+//! what it receives. Agents use the same credentials, and `docs/reference/security.md` has the rules and their limits.
 //!
 //! ```
 //! use serfdom::trust::{self, Right, Role};

@@ -214,10 +214,10 @@ pub static GROUPS: &[Group] = &[
         agent("tokens", Type::Tokens, "[tokens with limited rights](security.md#tokens), from `serf token`; needs `rpc_auth`")
             .reloads(),
         node("identity", Text("string", parse::identity),
-            "secret of this member's [invitation](trust.md), from `serf invite`; needs `data_dir`")
+            "secret of this member's [invitation](security.md#invitations), from `serf invite`; needs `data_dir`")
             .owner(Owner::Agent).secret(),
         node("trust_audit", Switch(|c| &mut c.trust_audit),
-            "with `identity`: accept everything, and [count what would be refused](trust.md#turn-it-on-in-a-running-cluster)")
+            "with `identity`: accept everything, and [count what would be refused](security.md#turn-it-on-in-a-running-cluster)")
             .owner(Owner::Both),
         agent("tls_cert_file", Type::Text, "PEM file with the certificate for [TLS](security.md#tls) on `http_addr` and `consul_addr`")
             .verbatim().reloads(),
