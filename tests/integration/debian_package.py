@@ -58,7 +58,7 @@ def fresh_installation_is_local_and_purge_keeps_only_edits(node, peer):
     peer.expect("serf members -name=web-0 | awk '{print $3}'", "left")
     node.run(INSTALL)
     expect_cluster(node, peer, "web-0")
-    # The socket of docs/reference/debian.md hides the keys from other users.
+    # The socket of docs/security.md hides the keys from other users.
     node.write("/etc/serf/socket.json", {"rpc_addr": "unix:/run/serf/rpc.sock"}, "644")
     node.run("systemctl restart serf")
     node.expect(f"serf keys -list | grep -cF {KEY}", "1")
@@ -117,7 +117,7 @@ def upgrade_from_debian_keeps_cluster_and_permissions(node, peer):
     node.expect("systemctl is-enabled serf; systemctl is-active serf", "enabled active")
     node.run("sha256sum -c", checksums)
 
-    # The steps of "Switch to the user serf" in docs/reference/debian.md.
+    # The steps of "Switch to the user serf" in docs/reference/platforms.md.
     node.run(f"""{INSTALL}; systemctl stop serf
         mv /etc/serf/keyring /var/lib/serf/
         sed -i 's|/etc/serf/keyring"|/var/lib/serf/keyring", "retry_join": ["{peer.name}"]|' /etc/serf/agent.json
