@@ -1,4 +1,4 @@
-//! The limits of one rendering. `docs/reference/limits.md` states each of them.
+//! The limits of one rendering. `docs/reference/limits.md` and `crates/agent/src/limits.md` state them.
 
 use std::io;
 use std::io::Write;
