@@ -150,18 +150,20 @@ fn members_of_another_program_get_a_leave_intent_long_before_the_gossip_layer_le
 
 #[test]
 fn frequent_queries_do_not_hide_each_others_loss() {
-    const QUERIES: usize = 500;
-    let sim = &mut cluster(1, 4);
-    sim.network.link.loss = 0.2;
-    let mut runs = 0;
-    for _ in 0..QUERIES {
-        sim.command(0, query);
-        let end = sim.now() + 100 * MS;
-        while let Some((at, event)) = sim.advance(end) {
-            runs += usize::from(at != 0 && matches!(event, Event::Query(_)));
+    const QUERIES: usize = 1000;
+    for gap in [100 * MS, 20 * MS] {
+        let sim = &mut cluster(1, 4);
+        sim.network.link.loss = 0.2;
+        let mut runs = 0;
+        for number in 1..=QUERIES {
+            sim.command(0, query);
+            let end = sim.now() + if number < QUERIES { gap } else { SECOND };
+            while let Some((at, event)) = sim.advance(end) {
+                runs += usize::from(at != 0 && matches!(event, Event::Query(_)));
+            }
         }
-    }
 
-    // Without repeats, all three copies for a member would be lost 12 times.
-    assert!(3 * QUERIES - runs <= 2, "{runs} runs");
+        // Without repeats, all three copies for a member would be lost 24 times.
+        assert!(3 * QUERIES - runs <= 2, "{runs} runs of queries {gap:?} apart");
+    }
 }

@@ -24,9 +24,9 @@ use crate::swim::timer::Timer;
 const LIFETIME_INTERVALS: f64 = 2.5;
 /// A neighbour's datagram may precede this node's round by this part of a gossip interval.
 const EARLY_ECHO_PART: u32 = 4;
-/// Most datagrams that wait. A neighbour may never send an echo, for example an older release, and a burst beside it would be
-/// repeated as a whole.
-const WAITING_MAX: usize = 3;
+/// The datagrams that wait take at most the bytes of this many full ones, which is about 100 small queries a second. Repeats
+/// of a larger flood would add to the overload that delays its echoes.
+const WAITING_PACKETS_MAX: usize = 3;
 /// Most early echoes that are remembered. A forgotten one only causes a repeat.
 const HEARD_MAX: usize = 128;
 
@@ -76,7 +76,8 @@ impl Repeats {
                 missing.retain(|awaited| *awaited != (*side, *echo));
             }
         }
-        if missing.is_empty() || self.waiting.len() == WAITING_MAX {
+        let size = parts.size() + self.waiting.iter().map(|repeat| repeat.parts.size()).sum::<usize>();
+        if missing.is_empty() || size > env.config().packet_size.saturating_mul(WAITING_PACKETS_MAX) {
             return;
         }
 
