@@ -78,8 +78,8 @@ struct ListedMember {
     /// When the status or the reachability last changed on this agent.
     #[schema(format = DateTime)]
     since: String,
-    /// The cause of that change: `joined`, `answered`, `flapping`, `silent`, `refused`, `reported`, `left` or
-    /// `forced`. Later versions may add others.
+    /// The cause of that change: `joined`, `answered`, `flapping`, `silent`, `refused`, `reported`, `left`,
+    /// `forced` or `site`. Later versions may add others.
     cause: &'static str,
     /// The member that has declared it unreachable or failed, if that is known.
     reporter: Option<String>,
