@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::{array, fmt};
 
 use serfdom_proto::serf::{Command, Config, Event, MemberEventKind, Query};
-use serfdom_proto::swim::{Instant, Name, Notice, Rng, Severity, Suppressed, Topic};
+use serfdom_proto::swim::{Instant, Name, Notice, Peer, Rng, Severity, Suppressed, Topic};
 use serfdom_sim::{NodeIndex, Sim, Stall, TraceEvent, Tracer, Violation, random};
 
 const AT_MOST_ONCE: &str = "a machine runs an event or a query at most once";
@@ -104,9 +104,10 @@ impl<'a> Cluster<'a> {
         self.sim.add(config).expect("the LAN profile is valid")
     }
 
+    /// Joins by address, as an agent does. With a name, the node would send its state only after the seed has answered a ping.
     pub(super) fn join(&mut self, at: NodeIndex, seed: NodeIndex) {
         if at != seed {
-            let peers = vec![self.sim.peer(seed)];
+            let peers = vec![Peer { addr: self.sim.addr(seed), name: None }];
             self.sim.command(at, |id| Command::Join { id, peers, ignore_old: true });
         }
     }

@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn one_bad_link_hides_no_message() {
-        passes(cut_links, &[[3, 4, 33].as_slice(), &[6; 10], &[9; 20]].concat());
+        passes(cut_links, &[[3, 4, 33].as_slice(), &[6; 30], &[9; 5]].concat());
     }
 
     #[test]
