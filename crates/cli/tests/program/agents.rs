@@ -171,15 +171,15 @@ impl Agent {
         std::fs::read_dir(format!("/proc/{pid}/fd")).inspect_err(|_| skip(NO_PROC)).ok().map(Iterator::count)
     }
 
-    /// Returns the agent's anonymous memory, and the peak of its resident memory including the program, in
-    /// KiB. It reports a skip on systems without `/proc`.
-    pub(crate) fn memory(&self) -> Option<(u64, u64)> {
+    /// Returns the peak of the agent's resident memory in KiB. The program itself doesn't count, because its size
+    /// depends on the build. It reports a skip on systems without `/proc`.
+    pub(crate) fn peak_memory(&self) -> Option<u64> {
         let pid = self.child.as_ref().expect("it runs").id();
         let status =
             std::fs::read_to_string(format!("/proc/{pid}/status")).inspect_err(|_| skip(NO_PROC)).ok()?;
         let line = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
-        let number = |name: &str| line(name)?.trim().strip_suffix(" kB")?.parse().ok();
-        Some((number("RssAnon:")?, number("VmHWM:")?))
+        let number = |name: &str| line(name)?.trim().strip_suffix(" kB")?.parse::<u64>().ok();
+        Some(number("VmHWM:").expect("the peak") - number("RssFile:").expect("the mapped files"))
     }
 
     /// Kills the agent without a graceful leave.

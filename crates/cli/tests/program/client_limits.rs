@@ -19,15 +19,12 @@ use crate::harness::rpc::{
 use crate::harness::wait::until;
 
 /// Upper limit for the agent's memory in these tests.
-const MEMORY_MAX: u64 = 20 << 10; // KiB
-/// The part of [`MEMORY_MAX`] that the program itself takes. Debug builds take more.
-const PROGRAM: u64 = 5 << 10;
+const MEMORY_MAX: u64 = 15 << 10; // KiB
 const CLIENTS_MAX: usize = 512;
 
 fn assert_memory_is_limited(agent: &Agent, when: &str) {
-    let Some((own, peak)) = agent.memory() else { return };
-    assert!(own < MEMORY_MAX - PROGRAM, "{when}: {own} KiB beside the program");
-    assert!(cfg!(debug_assertions) || peak < MEMORY_MAX, "{when}: {peak} KiB at most");
+    let Some(peak) = agent.peak_memory() else { return };
+    assert!(peak < MEMORY_MAX, "{when}: {peak} KiB beside the program");
 }
 
 /// Returns how many events the log reports as dropped for a client.
@@ -81,11 +78,7 @@ fn misbehaving_clients_do_not_affect_others() {
     let files = agent.open_files();
     let check_resources = |what: &str| {
         // To see these figures, run `cargo test -p serfdom-cli client_limits -- --nocapture`.
-        eprintln!(
-            "{what}: {:?} KiB without the program and at most with it, {:?} files",
-            agent.memory(),
-            agent.open_files()
-        );
+        eprintln!("{what}: at most {:?} KiB, {:?} files", agent.peak_memory(), agent.open_files());
         assert_memory_is_limited(&agent, what);
     };
     check_resources("at rest");
