@@ -22,6 +22,7 @@ class Faults:
         self.ledger = workload.ledger
         self.note = workload.journal.note
         self.command = workload.command
+        self.has_unfinished_revocation = False
 
     def kill(self) -> None:
         self.cluster.stop(self._pick("kill -9"))
@@ -158,7 +159,9 @@ class Faults:
             self.note(f"no `serf {command}`, because a machine is away")
             return
 
-        self.command(cluster.admin, command, arguments)
+        refusal = self.command(cluster.admin, command, arguments)
+        # An admin with possibly stale values can only begin a revocation, because it must sign the victim's values again.
+        self.has_unfinished_revocation |= command == "revoke" and "serf kv accept" in refusal
         # With invitations, new machines keep starting with the first key, as from an old image.
         if not cluster.has_roles:
             cluster.key = json.loads(cluster.admin.read("keyring"))[0]

@@ -65,7 +65,7 @@ class Rounds:
         if self.random.random() < 0.6:
             self.workload.restore_services()
         machine = self.random.choice(self.cluster.machines)
-        self.expect("correct status", lambda: compare_status(self.cluster, machine))
+        self.expect("correct status", lambda: compare_status(self.cluster, machine, self.faults.has_unfinished_revocation))
 
     def end_faults(self) -> None:
         self.cluster.network.heal()

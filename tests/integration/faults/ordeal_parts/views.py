@@ -38,7 +38,7 @@ def compare_views(cluster: Cluster, values: set[str]) -> list[str]:
     return [f"{where}: {text}" for text, where in differences.items()]
 
 
-def compare_status(cluster: Cluster, machine: Machine) -> list[str]:
+def compare_status(cluster: Cluster, machine: Machine, has_unfinished_revocation: bool) -> list[str]:
     """`serf status` must exit with 0 exactly when all is well, and each of its errors must have a cause."""
     machines, gone = cluster.machines, {it.name for it in cluster.gone}
     available = [it for it in machines if not it.is_drained]
@@ -73,6 +73,8 @@ def compare_status(cluster: Cluster, machine: Machine) -> list[str]:
     for problem in report["problem_list"]:
         if problem["code"] == "values-unconfirmed" and any(name in problem["problem"] for name in lost):
             seen.discard(("values-unconfirmed", problem["node"]))
+    if has_unfinished_revocation:
+        true.add(("revocation-unfinished", machine.name))
 
     if seen != true or result.returncode != (2 if true else 0):
         difference = f"has {sorted(seen - true)} and lacks {sorted(true - seen)}"

@@ -63,16 +63,17 @@ class Workload:
         assert is_confirmed or may_fail, f"a local change was refused: {line}"
         return is_confirmed
 
-    def command(self, machine: Machine, name: str, arguments: str = "") -> None:
-        """Runs a command that may refuse, because a member is absent or a fault is under way."""
+    def command(self, machine: Machine, name: str, arguments: str = "") -> str:
+        """Runs a command that may refuse, because a member is absent or a fault is under way. Returns the text of a refusal."""
         if machine not in self.cluster.running:
-            return
+            return ""
 
         result = machine.attempt(f"{name} {arguments}")
         output = result.stdout + result.stderr
         assert result.returncode >= 0 and "panicked" not in output, f"serf {name} has crashed: {output}"
         self.journal.counts[f"{name} {'refused' if result.returncode else 'done'}"] += 1
         self.journal.note(f"{machine}: serf {name} {arguments}: {output[-300:] if result.returncode else 'ok'}")
+        return output if result.returncode else ""
 
 
 def awaits_role(response: Response) -> bool:
