@@ -86,6 +86,12 @@ impl Env {
         }
     }
 
+    /// The longest recent delay of a deadline. Unlike the slack, it includes a single stall, also one that has just ended.
+    pub(crate) fn longest_delay(&self) -> Duration {
+        let overdue = self.timers.first().map_or(Duration::ZERO, |(due, _)| self.now.since(due));
+        self.slack.longest().max(overdue)
+    }
+
     /// See [`Slack`].
     pub(crate) fn slack(&self) -> Duration {
         self.slack.get()

@@ -35,6 +35,10 @@ impl Slack {
         self.current = two_longest(self.current, delay);
     }
 
+    pub(crate) fn longest(&self) -> Duration {
+        self.current[0].max(self.previous[0])
+    }
+
     pub(crate) fn get(&self) -> Duration {
         self.previous.into_iter().fold(self.current, two_longest)[1]
     }

@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use crate::swim::config::Config;
 use crate::swim::detector::ping::first_wait;
+use crate::swim::env::Env;
 use crate::swim::identity::Name;
 use crate::swim::member::Slot;
 use crate::swim::members::table::Members;
@@ -42,6 +43,13 @@ impl Times {
         Self { expected: None, recent: [time; 2] }
     }
 
+    /// Up to `delay` of this time may be due to load. Within that range the last time stays, because the waits already grow
+    /// with the slack, and a large cluster needs minutes to measure a member again.
+    fn push(&mut self, time: Duration, delay: Duration) {
+        let last = self.recent[1];
+        self.recent = [last, last.clamp(time.saturating_sub(delay), time)];
+    }
+
     /// The shorter recent time, with a margin. So one stall of a member extends no wait.
     fn travel(&self) -> Duration {
         with_margin(self.recent[0].min(self.recent[1]))
@@ -50,28 +58,30 @@ impl Times {
 
 impl RoundTrips {
     /// Stores the time of an answer that came while this node waited for it.
-    pub(crate) fn record(&mut self, config: &Config, members: &Members, slot: Slot, time: Duration) {
-        let [member, site] = self.add(config, members, slot, time);
+    pub(crate) fn record(&mut self, env: &Env, members: &Members, slot: Slot, time: Duration) {
+        let [member, site] = self.add(env, members, slot, time);
 
-        let time = time.min(config.probe_timeout);
+        let time = time.min(env.config().probe_timeout);
         member.expected = Some(time);
         let mean = site.expected.unwrap_or(time);
         site.expected = Some(mean - mean / MEAN_WEIGHT + time / MEAN_WEIGHT);
     }
 
     /// Stores the time of a late ack.
-    pub(crate) fn record_late(&mut self, config: &Config, members: &Members, slot: Slot, time: Duration) {
-        self.add(config, members, slot, time);
+    pub(crate) fn record_late(&mut self, env: &Env, members: &Members, slot: Slot, time: Duration) {
+        self.add(env, members, slot, time);
     }
 
     /// Returns the times of the member and of its site.
-    fn add(&mut self, config: &Config, members: &Members, slot: Slot, time: Duration) -> [&mut Times; 2] {
-        let time = time.min(longest(config));
+    fn add(&mut self, env: &Env, members: &Members, slot: Slot, time: Duration) -> [&mut Times; 2] {
+        let time = time.min(longest(env.config()));
         let site = self.sites.entry(members.remote_site(slot).cloned()).or_insert_with(|| Times::new(time));
         let member = self.members.entry(slot).or_insert_with(|| Times::new(site.recent[1]));
 
-        member.recent = [member.recent[1], time];
-        site.recent = [site.recent[1], time];
+        // Both ends of a round trip may be late.
+        let delay = env.longest_delay().saturating_mul(2);
+        member.push(time, delay);
+        site.push(time, delay);
         [member, site]
     }
 
@@ -130,6 +140,7 @@ fn with_margin(time: Duration) -> Duration {
 mod tests {
     use super::*;
     use crate::swim::fixtures::{config, env, slot, view};
+    use crate::swim::timer::Timer;
 
     const MS: Duration = Duration::from_millis(1);
 
@@ -140,10 +151,10 @@ mod tests {
         let wait = |times: &RoundTrips, node| times.waits(&config, view.members(), slot(&view, node)).ack;
         assert_eq!(wait(&times, 1), 50 * MS);
 
-        times.record(&config, view.members(), slot(&view, 1), 80 * MS);
+        times.record(&env(), view.members(), slot(&view, 1), 80 * MS);
         assert_eq!([wait(&times, 1), wait(&times, 3)], [160 * MS; 2]);
 
-        times.record(&config, view.members(), slot(&view, 2), 5000 * MS);
+        times.record(&env(), view.members(), slot(&view, 2), 5000 * MS);
         assert_eq!([wait(&times, 2), wait(&times, 3)], [500 * MS, 265 * MS]);
 
         times.forget(slot(&view, 2));
@@ -155,12 +166,33 @@ mod tests {
         let (config, view) = (config(), view(&mut env(), 2));
         let (members, peer) = (view.members(), slot(&view, 1));
         let mut times = RoundTrips::default();
-        times.record(&config, members, peer, MS);
+        times.record(&env(), members, peer, MS);
 
-        times.record_late(&config, members, peer, 800 * MS);
+        times.record_late(&env(), members, peer, 800 * MS);
         assert_eq!(times.waits(&config, members, peer), Waits { ack: 50 * MS, travel: Duration::ZERO });
 
-        times.record_late(&config, members, peer, 900 * MS);
+        times.record_late(&env(), members, peer, 900 * MS);
         assert_eq!(times.waits(&config, members, peer), Waits { ack: 1000 * MS, travel: 1000 * MS });
+    }
+
+    #[test]
+    fn load_changes_the_travel_time_of_neither_a_near_nor_a_far_member() {
+        let (mut env, mut times) = (env(), RoundTrips::default());
+        let view = view(&mut env, 3);
+        let (members, near, far) = (view.members(), slot(&view, 1), slot(&view, 2));
+        for (peer, time) in [(near, MS), (far, 800 * MS), (far, 800 * MS)] {
+            times.record(&env, members, peer, time);
+        }
+
+        // After each stall, the node handles an ack before its deadline.
+        for peer in [near, near, far, far] {
+            env.set_timer(Timer::ProbeTick, MS);
+            env.set_time(env.now() + 1000 * MS);
+            times.record_late(&env, members, peer, 2000 * MS);
+            env.measure_slack();
+        }
+
+        let travel = |peer| times.waits(env.config(), members, peer).travel;
+        assert_eq!([travel(near), travel(far)], [Duration::ZERO, 1000 * MS]);
     }
 }

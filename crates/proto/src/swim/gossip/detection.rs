@@ -283,7 +283,7 @@ impl Gossip {
         let is_direct = from.same_socket(&members[ping.target].addr);
         if is_direct {
             let time = self.env.now().since(ping.sent);
-            self.round_trips.record_late(self.env.config(), members, ping.target, time);
+            self.round_trips.record_late(&self.env, members, ping.target, time);
         }
         is_direct
     }

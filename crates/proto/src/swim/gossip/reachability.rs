@@ -75,7 +75,7 @@ impl Gossip {
     /// Records that a member has sent an ack, or that its host has accepted a connection.
     pub(super) fn record_contact(&mut self, cx: &mut Cx<'_>, slot: Slot, round_trip: Option<Duration>) {
         if let Some(time) = round_trip {
-            self.round_trips.record(self.env.config(), self.view.members(), slot, time);
+            self.round_trips.record(&self.env, self.view.members(), slot, time);
         }
 
         self.inquiries.end(&mut self.env, slot);

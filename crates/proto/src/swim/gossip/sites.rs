@@ -152,7 +152,7 @@ impl Gossip {
 
         let members = self.view.members();
         if from.same_socket(&members[ping.slot].addr) {
-            self.round_trips.record(self.env.config(), members, ping.slot, self.env.now().since(ping.sent));
+            self.round_trips.record(&self.env, members, ping.slot, self.env.now().since(ping.sent));
         }
         self.record_site_answer(cx, ping.slot);
     }
