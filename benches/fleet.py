@@ -101,11 +101,12 @@ def await_all(agents: Iterable[int], holds: Callable[[int], bool], deadline: flo
 class Fleet:
     """The agents of one program."""
 
-    def __init__(self, program: str, size: int, directory: Path, limit: float) -> None:
+    def __init__(self, program: str, size: int, directory: Path, limit: float, pace: float) -> None:
         self.program = program
         self.size = size
         self.directory = directory
         self.limit = limit
+        self.pace = pace
         self.is_ours = b"kv" in subprocess.run([program, "-h"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False).stdout.split()
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
 
@@ -127,6 +128,7 @@ class Fleet:
             config.write_text(json.dumps(settings))
             with config.with_suffix(".log").open("a") as log:
                 self.processes[agent] = subprocess.Popen([self.program, "agent", f"-config-file={config}"], stdout=log, stderr=log)
+            time.sleep(self.pace)
 
     def kill(self, agents: Iterable[int]) -> None:
         processes = [self.processes.pop(agent) for agent in agents]
@@ -243,6 +245,7 @@ def main() -> None:
     parser.add_argument("--agents", type=int, default=300)
     parser.add_argument("--minutes", type=int, default=0, help="of the long run")
     parser.add_argument("--limit", type=float, default=120, help="seconds to wait for each step")
+    parser.add_argument("--pace", type=float, default=0, help="seconds between the starts of two agents")
     parser.add_argument("--only-start", action="store_true", help="end after the start")
     options = parser.parse_args()
     if options.agents < WITNESSES:
@@ -253,7 +256,7 @@ def main() -> None:
     for program in options.programs:
         print(f"{options.agents} agents of {program}", flush=True)
         with tempfile.TemporaryDirectory() as directory:
-            fleet = Fleet(program, options.agents, Path(directory), options.limit)
+            fleet = Fleet(program, options.agents, Path(directory), options.limit, options.pace)
             try:
                 steps = [measure_start] if options.only_start else [measure_start, measure_rest, measure_outage]
                 if all(report(step(fleet)) for step in steps) and options.minutes:
