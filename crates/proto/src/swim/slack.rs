@@ -35,6 +35,7 @@ impl Slack {
         self.current = two_longest(self.current, delay);
     }
 
+    /// The longest delay, which the slack leaves out.
     pub(crate) fn longest(&self) -> Duration {
         self.current[0].max(self.previous[0])
     }

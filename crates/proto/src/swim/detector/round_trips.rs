@@ -43,8 +43,8 @@ impl Times {
         Self { expected: None, recent: [time; 2] }
     }
 
-    /// Up to `delay` of this time may be due to load. Within that range the last time stays, because the waits already grow
-    /// with the slack, and a large cluster needs minutes to measure a member again.
+    /// Adds a measured time, of which load may have caused up to `delay`. If the previous time explains it, that one is
+    /// kept. Otherwise an overload would make members look far away until their next probe, which can take minutes.
     fn push(&mut self, time: Duration, delay: Duration) {
         let last = self.recent[1];
         self.recent = [last, last.clamp(time.saturating_sub(delay), time)];

@@ -24,8 +24,9 @@ use crate::swim::timer::Timer;
 const LIFETIME_INTERVALS: f64 = 2.5;
 /// A neighbour's datagram may precede this node's round by this part of a gossip interval.
 const EARLY_ECHO_PART: u32 = 4;
-/// The datagrams that wait take at most the bytes of this many full ones, which is about 100 small queries a second. Repeats
-/// of a larger flood would add to the overload that delays its echoes.
+/// Limits the total size of the waiting datagrams, in full packets. That's enough for about 100 small queries a second.
+/// A larger flood isn't repeated in full, because repeats would add to the overload. The limit also bounds the cost of a
+/// neighbour that never sends an echo, such as an older release.
 const WAITING_PACKETS_MAX: usize = 3;
 /// Most early echoes that are remembered. A forgotten one only causes a repeat.
 const HEARD_MAX: usize = 128;
