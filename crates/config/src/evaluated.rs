@@ -1,6 +1,7 @@
 //! The configuration of an agent: the result of the evaluation.
 
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use serfdom_discovery::check::Check;
@@ -52,6 +53,8 @@ pub struct Config {
     pub http_addr: Option<SocketAddr>,
     /// The address of the DNS server. `None`: the server is disabled.
     pub dns_addr: Option<SocketAddr>,
+    #[doc(hidden)]
+    pub dns_answers: DnsAnswers,
     /// The address of Consul's API. `None`: the API is disabled.
     #[doc(hidden)]
     pub consul_addr: Option<SocketAddr>,
@@ -92,6 +95,16 @@ impl Config {
         let is_wildcard = host.is_empty() || host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
         is_wildcard && !self.settings.interface.is_empty()
     }
+}
+
+/// The settings of the DNS server that a reload can change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DnsAnswers {
+    /// Whether an instance is left out while one of its checks warns.
+    pub only_passing: bool,
+    /// The most addresses in an answer.
+    pub address_limit: Option<NonZeroUsize>,
 }
 
 /// The address of the RPC listener.

@@ -54,7 +54,7 @@ pub use serfdom_checks::CheckSettings;
 
 pub use self::address::HostNames;
 pub use self::diagnostic::{Diagnostic, Kind, Location};
-pub use self::evaluated::{Config, RpcAddress};
+pub use self::evaluated::{Config, DnsAnswers, RpcAddress};
 #[doc(hidden)]
 #[expect(deprecated)]
 pub use self::keys::flag_default;

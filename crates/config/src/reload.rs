@@ -11,7 +11,7 @@ use serfdom_templates::Template;
 
 use crate::certificate::Certificate;
 use crate::diagnostic::{Diagnostic, Fault, Kind};
-use crate::evaluated::Config;
+use crate::evaluated::{Config, DnsAnswers};
 use crate::handlers::EventHandlers;
 use crate::keys;
 use crate::loading::Loaded;
@@ -32,6 +32,7 @@ pub struct Plan {
     pub tokens: Vec<Token>,
     /// A running agent applies only the failover sites and the minimum.
     pub locality: Locality,
+    pub dns_answers: DnsAnswers,
     pub signals: SignalSettings,
     /// The certificate that the files have now. `None`: the HTTP listeners serve plain HTTP.
     pub tls: Option<Certificate>,
@@ -92,6 +93,7 @@ pub fn plan(started: &Config, loaded: Loaded) -> Result<Plan, Diagnostic> {
         templates: config.templates,
         tokens: config.tokens,
         locality: config.locality,
+        dns_answers: config.dns_answers,
         signals,
         tls: config.tls,
         warnings: config.warnings,

@@ -506,6 +506,7 @@ fn invalid_checks_templates_and_handlers_are_reported_with_their_place() {
         (json!({"event_handlers": [{"on": "member-faild", "run": "x"}]}), "did you mean 'member-failed'?"),
         (json!({"event_handlers": [{"on": "*", "run": "x", "oneof": {}}]}), "unknown field `oneof`"),
         (json!({"dns_domain": "a..b"}), "Invalid DNS domain"),
+        (json!({"dns_address_limit": -1}), "Invalid DNS address limit"),
         (json!({"dns_addr": ":7373"}), "already used by the RPC listener"),
         (json!({"consul_addr": ":7373"}), "already used by the RPC listener"),
         (json!({"consul_datacenter": "East.1"}), "Invalid datacenter"),

@@ -1,12 +1,10 @@
 //! Consul's names below `consul`. They need their own parser: the native one reads `v1.web.service.dc1` as two tags.
 
-use std::net::IpAddr;
-
 use domain::base::iana::OptRcode;
 use serfdom::Status;
 use serfdom_discovery::node::Node;
 
-use crate::host::{ADDRESS_LABEL, Host, Naming};
+use crate::host::{ADDRESS_LABEL, Host, Naming, parse_address_label};
 use crate::index::HostId;
 use crate::lookup::{Lookup, Order, find_node, lookup};
 use crate::zone::{ConsulDomain, NAME_SERVER, Zone};
@@ -97,7 +95,7 @@ fn find<'a>(zone: &Zone, labels: &[&str], site: Option<&str>) -> Result<Lookup<'
             None if zone.catalog.awaits_join() => Err(OptRcode::SERVFAIL),
             None => Err(OptRcode::NXDOMAIN),
         },
-        [label, ADDRESS_LABEL] => parse_address(label).map(Lookup::Address).ok_or(OptRcode::NXDOMAIN),
+        [label, ADDRESS_LABEL] => parse_address_label(label).map(Lookup::Address).ok_or(OptRcode::NXDOMAIN),
         [before @ .., "service"] => find_service(zone, before, site),
         [before @ .., "query"] if site.is_some() => find_query(zone, before, site),
         // RFC 2782 has no label `service`.
@@ -206,16 +204,4 @@ fn of_hosts<'a>(zone: &Zone, mut hosts: Vec<HostId>, site: Option<&str>) -> Opti
 
 fn is_in(zone: &Zone, node: &Node, site: Option<&str>) -> bool {
     site.is_none_or(|site| zone.catalog.locality().is_in_site(node, site))
-}
-
-/// The reverse of [`address_label`](crate::host::address_label).
-fn parse_address(label: &str) -> Option<IpAddr> {
-    if !label.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return None;
-    }
-    match label.len() {
-        8 => Some(IpAddr::V4(u32::from_str_radix(label, 16).ok()?.into())),
-        32 => Some(IpAddr::V6(u128::from_str_radix(label, 16).ok()?.into())),
-        _ => None,
-    }
 }

@@ -113,3 +113,15 @@ pub(crate) fn address_label(ip: IpAddr) -> String {
         IpAddr::V6(ip) => format!("{:032x}", ip.to_bits()),
     }
 }
+
+/// The reverse of [`address_label`].
+pub(crate) fn parse_address_label(label: &str) -> Option<IpAddr> {
+    if !label.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return None;
+    }
+    match label.len() {
+        8 => Some(IpAddr::V4(u32::from_str_radix(label, 16).ok()?.into())),
+        32 => Some(IpAddr::V6(u128::from_str_radix(label, 16).ok()?.into())),
+        _ => None,
+    }
+}

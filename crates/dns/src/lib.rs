@@ -16,6 +16,7 @@ mod host;
 mod index;
 mod lookup;
 mod outside;
+mod recent_targets;
 mod response;
 mod response_limit;
 mod targets;
@@ -35,6 +36,7 @@ use std::{io, mem};
 use domain::base::iana::Rcode;
 use domain::base::{Header, Name};
 use serfdom_agent_core::core::Core;
+use serfdom_config::DnsAnswers;
 use serfdom_discovery::catalog;
 use serfdom_proto::serf::Readiness;
 use serfdom_proto::swim::Rng;
@@ -49,7 +51,7 @@ use serfdom_support::text::os_error;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::{Mutex, MutexGuard, oneshot};
+use tokio::sync::{Mutex, MutexGuard, oneshot, watch};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
 
@@ -136,25 +138,40 @@ pub struct DnsServer {
     /// Dropping it ends that task between two queries.
     is_open: oneshot::Sender<()>,
     tcp: Server,
+    settings: watch::Sender<DnsAnswers>,
 }
 
 impl DnsServer {
     /// With a datacenter, the server also answers Consul's names.
-    pub fn start(core: Arc<Core>, sockets: BoundSockets, consul_datacenter: Option<String>) -> Self {
+    pub fn start(
+        core: Arc<Core>,
+        sockets: BoundSockets,
+        consul_datacenter: Option<String>,
+        settings: DnsAnswers,
+    ) -> Self {
         let random = RandomState::new();
         let state = State {
             zone: Zone::new(sockets.apex, consul_datacenter.as_deref()),
             outside: OutsideNames::new(),
             by_distance: None,
-            scratch: Scratch::new(Rng::from_seed(std::array::from_fn(|n| random.hash_one(n) as u8))),
+            scratch: Scratch::new(
+                Rng::from_seed(std::array::from_fn(|n| random.hash_one(n) as u8)),
+                Instant::now(),
+            ),
         };
         let log = LogLimiter::new(Responder::LOG_TARGET, log::Level::Warn);
-        let responder = Arc::new(Responder { core, log, state: Mutex::new(state) });
+        let (settings, current) = watch::channel(settings);
+        let responder = Arc::new(Responder { core, log, settings: current, state: Mutex::new(state) });
 
         let mut udp = JoinSet::new();
         let (is_open, closed) = oneshot::channel();
         udp.spawn(responder.clone().serve_udp(sockets.udp, sockets.address.ip(), closed));
-        Self { udp, is_open, tcp: Server::start(responder, sockets.tcp) }
+        Self { udp, is_open, tcp: Server::start(responder, sockets.tcp), settings }
+    }
+
+    /// Applies the settings of a reload.
+    pub fn configure(&self, settings: DnsAnswers) {
+        self.settings.send_replace(settings);
     }
 
     pub fn stop_accepting(&self) {
@@ -173,6 +190,7 @@ impl DnsServer {
 struct Responder {
     core: Arc<Core>,
     log: LogLimiter,
+    settings: watch::Receiver<DnsAnswers>,
     state: Mutex<State>,
 }
 
@@ -334,6 +352,7 @@ impl Responder {
         self.core.catalog().wait_for(Readiness::HasMemberStates).await;
 
         let mut state = self.state.lock().await;
+        state.zone.configure(*self.settings.borrow());
         let catalog = self.core.catalog().current().await;
         while !state.zone.step_towards(&catalog) {
             yield_now().await;
@@ -354,6 +373,7 @@ impl Responder {
         }
 
         let now = Instant::now();
+        scratch.recent_targets.advance_to(now);
         by_distance.take_if(|order| now.duration_since(order.sorted_at) >= DISTANCE_LIFETIME);
         let sort =
             || DistanceOrder { slots: zone.by_distance(&self.core.catalog().round_trips()), sorted_at: now };

@@ -10,7 +10,7 @@ use serfdom_discovery::locality::Group;
 use serfdom_discovery::names::is_label;
 use serfdom_discovery::service::SERVICE_TAG;
 
-use crate::host::{ADDRESS_LABEL, Naming, address_label};
+use crate::host::{ADDRESS_LABEL, Naming, address_label, parse_address_label};
 use crate::index::{HostId, intersect};
 use crate::zone::{LOCAL, NAME_SERVER, Zone};
 
@@ -62,8 +62,7 @@ pub(crate) fn lookup<'a>(zone: &Zone, labels: &[&'a str]) -> Result<Lookup<'a>, 
     let Some(below) = zone.domain.strip(labels) else { return lookup_reverse(zone, labels) };
 
     // NXDOMAIN or a short list would make a proxy drop its servers while its agent restarts.
-    let is_service = below.last() == Some(&ADDRESS_LABEL) || split_at_service(below).is_some();
-    if is_service && !zone.catalog.serves_services() {
+    if split_at_service(below).is_some() && !zone.catalog.serves_services() {
         return Err(OptRcode::SERVFAIL);
     }
 
@@ -126,11 +125,14 @@ fn find<'a>(zone: &Zone, labels: &[&str]) -> Option<Lookup<'a>> {
     match labels {
         ["node"] => Some(Lookup::Parent),
         [name @ .., "node"] => find_node(zone, name, Naming::Native),
-        _ if zone.catalog.awaits_join() && !zone.catalog.is_partial() => None,
-        [ADDRESS_LABEL] if !indexes.by_address.is_empty() => Some(Lookup::Parent),
-        [label, ADDRESS_LABEL] if !indexes.by_address.get(*label).is_empty() => {
-            Lookup::of(indexes.by_address.get(*label).to_vec(), Order::Random, Naming::Native)
+        [ADDRESS_LABEL] => Some(Lookup::Parent),
+        [label, ADDRESS_LABEL] if parse_address_label(label).is_some() => {
+            let instances =
+                Lookup::of(indexes.by_address.get(*label).to_vec(), Order::Random, Naming::Native);
+            // A client may still have the SRV record of an instance that is gone, also from another agent.
+            instances.or_else(|| parse_address_label(label).map(Lookup::Address))
         }
+        _ if zone.catalog.awaits_join() && !zone.catalog.is_partial() => None,
         labels => match split_at_service(labels) {
             Some(([before @ .., name], pairs)) => find_service(zone, name, before, pairs),
             // Finding out whether these members have a service would take a look at each.

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::mem;
 use std::net::IpAddr;
+use std::time::Instant;
 
 use domain::base::iana::{Class, Opcode, OptRcode};
 use domain::base::message_builder::{AdditionalBuilder, AnswerBuilder, PushError};
@@ -19,6 +20,7 @@ use crate::edns::{Edns, Malformed};
 use crate::host::{Host, Naming};
 use crate::index::HostId;
 use crate::lookup::{Lookup, Order};
+use crate::recent_targets::RecentTargets;
 use crate::targets::{Selection, Target};
 use crate::wire::{
     FIELDS_SIZE, HEADER_SIZE, POINTER_MARK, Pushed, QUESTION, Record, TTL, push_address, text_labels,
@@ -49,11 +51,17 @@ pub(crate) struct Scratch {
     message: Vec<u8>,
     /// The addresses in the answer.
     addresses: HashSet<IpAddr, RandomState>,
+    pub(crate) recent_targets: RecentTargets,
 }
 
 impl Scratch {
-    pub(crate) fn new(rng: Rng) -> Self {
-        Self { rng, message: Vec::new(), addresses: HashSet::default() }
+    pub(crate) fn new(rng: Rng, now: Instant) -> Self {
+        Self {
+            rng,
+            message: Vec::new(),
+            addresses: HashSet::default(),
+            recent_targets: RecentTargets::new(now),
+        }
     }
 
     /// Takes back the buffer of a response that has been sent.
@@ -196,7 +204,10 @@ impl Response<'_> {
         self.domain = self.zone.domain_of(&labels);
         let found = match lookup_in_all_domains(self.zone, &labels) {
             Ok(found) => found,
-            Err(code) => return code,
+            Err(code) => match scratch.recent_targets.get(&name) {
+                Some(ip) => Lookup::Address(ip),
+                None => return code,
+            },
         };
 
         let mut has_own_address = false;
@@ -238,6 +249,12 @@ impl Response<'_> {
                 }
             }
         };
+
+        for target in &self.targets {
+            if let Some(ip) = target.own_address() {
+                scratch.recent_targets.insert(target.name, ip);
+            }
+        }
 
         // An empty answer would say that there is no address, and clients would not try again. But an address of the other
         // family is enough, because musl fails a whole lookup if one of its two queries fails.
@@ -291,15 +308,20 @@ impl Response<'_> {
         added: &mut HashSet<IpAddr, RandomState>,
     ) -> Pushed {
         added.clear();
-        let mut push = |ip: IpAddr| {
-            if family.has(ip) && added.insert(ip) {
-                push_address(&mut self.answer, QUESTION, ip)
-            } else {
-                Ok(())
-            }
-        };
+        let limit = self.address_limit();
 
         for id in hosts {
+            if added.len() >= limit {
+                break;
+            }
+            let mut push = |ip: IpAddr| {
+                if family.has(ip) && added.len() < limit && added.insert(ip) {
+                    push_address(&mut self.answer, QUESTION, ip)
+                } else {
+                    Ok(())
+                }
+            };
+
             let host = self.zone.host(id);
             if let Some(ip) = host.ip {
                 push(ip)?;
@@ -309,6 +331,10 @@ impl Response<'_> {
             }
         }
         Ok(())
+    }
+
+    fn address_limit(&self) -> usize {
+        self.zone.settings.address_limit.map_or(usize::MAX, usize::from)
     }
 
     /// Adds a CNAME record and its addresses. A name has one such record at most (RFC 2181, section 10.1).
@@ -323,7 +349,7 @@ impl Response<'_> {
         }
 
         if rtype != Rtype::CNAME {
-            for ip in alias.addresses {
+            for ip in alias.addresses.into_iter().take(self.address_limit()) {
                 push_address(&mut self.answer, owner, ip)?;
             }
         }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use domain::base::Name;
 use domain::base::message_builder::AdditionalBuilder;
 
-use crate::alias::{Aliases, Place};
+use crate::alias::{Alias, Aliases, Place};
 use crate::host::{Host, Naming};
 use crate::index::HostId;
 use crate::wire::{FIELDS_SIZE, POINTER_LIMIT, POINTER_SIZE, Pushed, SRV_FIELDS_SIZE, pointer, push_address};
@@ -68,11 +68,12 @@ impl<'a> Selection<'a> {
             let Some(port) = port_of(host, port_name, naming) else { continue };
             let (name, addresses) = match host.ip {
                 Some(ip) => (host.name(naming), Addresses::Own(ip)),
-                None => {
-                    let alias = aliases.follow(id);
-                    let named = if alias.place == Place::Itself { zone.host(host.member) } else { host };
-                    (named.name(naming), Addresses::BehindAlias(alias.addresses.into()))
-                }
+                None => match aliases.follow(id) {
+                    Alias { place: Place::Itself, .. } => {
+                        (zone.host(host.member).name(naming), Addresses::Own(host.node.ip))
+                    }
+                    Alias { addresses, .. } => (host.name(naming), Addresses::BehindAlias(addresses.into())),
+                },
             };
 
             let last = &mut last_in_bucket[bucket(name)];
@@ -116,6 +117,11 @@ impl Target<'_> {
         }
         self.addresses = Addresses::Repeated;
         Some(self)
+    }
+
+    /// The address for which the zone has made up the name. `None` for a host name, and for a repeated name.
+    pub(crate) fn own_address(&self) -> Option<IpAddr> {
+        if let Addresses::Own(ip) = self.addresses { Some(ip) } else { None }
     }
 
     fn addresses(&self) -> &[IpAddr] {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use domain::base::{Name, Rtype};
+use serfdom_config::DnsAnswers;
 use serfdom_discovery::catalog::{Catalog, RoundTrips, Slot, round_trip};
 use serfdom_discovery::instance::current_weight;
 use serfdom_discovery::locality::Group;
@@ -30,6 +31,7 @@ pub(crate) struct Zone {
     pub(crate) domain: Domain,
     /// Present if the agent serves Consul's API.
     pub(crate) consul: Option<ConsulDomain>,
+    pub(crate) settings: DnsAnswers,
     pub(crate) indexes: Indexes,
     hosts: Vec<Option<Host>>,
     free_hosts: Vec<HostId>,
@@ -149,12 +151,21 @@ impl Zone {
             catalog: Catalog::new(String::new(), &[], true),
             domain: Domain::new(apex),
             consul,
+            settings: DnsAnswers::default(),
             indexes: Indexes::default(),
             hosts: Vec::new(),
             free_hosts: Vec::new(),
             by_slot: Vec::new(),
             outdated: Vec::new(),
             counts: Counts::default(),
+        }
+    }
+
+    /// New settings empty the zone, because they decide which hosts it has. [`Self::step_towards`] fills it again.
+    pub(crate) fn configure(&mut self, settings: DnsAnswers) {
+        if settings != self.settings {
+            let datacenter = self.consul.as_ref().map(|consul| consul.datacenter.as_str());
+            *self = Self { settings, ..Self::new(self.domain.apex.clone(), datacenter) };
         }
     }
 
@@ -249,6 +260,9 @@ impl Zone {
         if service.is_from_tags || !node.verdict_of(service).is_in_service() {
             return None;
         }
+        if self.settings.only_passing && node.warns_of(service) {
+            return None;
+        }
 
         let [ip, second_ip] = instance_addresses(service, node.ip);
         Some(self.add(Host {
@@ -300,7 +314,7 @@ impl Zone {
             self.hosts.len() as HostId - 1
         });
 
-        self.indexes.edit(Edit::Add, id, &host);
+        self.indexes.edit(Edit::Add, id, &host, self.settings);
         self.counts.edit(Edit::Add, &host);
         self.hosts[id as usize] = Some(host);
         id
@@ -308,7 +322,7 @@ impl Zone {
 
     fn remove(&mut self, id: HostId) -> Host {
         let host = self.hosts[id as usize].take().expect("the slots have only hosts that exist");
-        self.indexes.edit(Edit::Remove, id, &host);
+        self.indexes.edit(Edit::Remove, id, &host, self.settings);
         self.counts.edit(Edit::Remove, &host);
         self.free_hosts.push(id);
         host
@@ -412,8 +426,8 @@ impl Zone {
 }
 
 impl Indexes {
-    fn edit(&mut self, edit: Edit, id: HostId, host: &Host) {
-        let Some(service) = host.service() else { return self.edit_member(edit, id, &host.node) };
+    fn edit(&mut self, edit: Edit, id: HostId, host: &Host, settings: DnsAnswers) {
+        let Some(service) = host.service() else { return self.edit_member(edit, id, &host.node, settings) };
 
         self.by_service.edit(edit, service.lower_name(), id);
         for tag in &service.tags {
@@ -426,7 +440,7 @@ impl Indexes {
         }
     }
 
-    fn edit_member(&mut self, edit: Edit, id: HostId, node: &Node) {
+    fn edit_member(&mut self, edit: Edit, id: HostId, node: &Node, settings: DnsAnswers) {
         let hostname = node.hostname.to_ascii_lowercase();
         for (dot, _) in hostname.match_indices('.') {
             self.by_parent.edit(edit, hostname[dot + 1..].to_owned(), id);
@@ -446,7 +460,8 @@ impl Indexes {
 
             // The tag must not keep a service with checks in the answer.
             let is_announced = || node.services.iter().any(|it| !it.is_from_tags && it.has_name(value));
-            if key.eq_ignore_ascii_case(SERVICE_TAG) && !is_announced() {
+            let is_withheld = || settings.only_passing && node.checks().any(|check| check.is_warning);
+            if key.eq_ignore_ascii_case(SERVICE_TAG) && !is_announced() && !is_withheld() {
                 self.by_service.edit(edit, value.to_ascii_lowercase(), id);
             }
         }

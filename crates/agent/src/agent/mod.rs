@@ -343,6 +343,9 @@ impl Agent {
         }
 
         self.core.catalog().set_failover(&plan.locality);
+        if let Some(dns) = &self.servers.dns {
+            dns.configure(plan.dns_answers);
+        }
         self.core.set_templates(&plan.templates);
         tasks.templates.replace(plan.templates, self.core.local().first_results());
         announced

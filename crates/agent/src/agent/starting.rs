@@ -277,7 +277,8 @@ impl Starting {
             consul: consul.map(|listener| {
                 consul::start(core.clone(), listener, token, datacenter, config.node.data_dir.as_deref())
             }),
-            dns: dns.map(|sockets| DnsServer::start(core.clone(), sockets, dns_datacenter)),
+            dns: dns
+                .map(|sockets| DnsServer::start(core.clone(), sockets, dns_datacenter, config.dns_answers)),
         };
 
         spawn(peers::serve(core.clone(), requests));

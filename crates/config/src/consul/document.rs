@@ -7,7 +7,6 @@ use serde_json::value::RawValue;
 use serde_json::{Deserializer, Value};
 use serfdom::proto::trees::sort_by_key;
 use serfdom::text::json::cause;
-use serfdom_support::text::logged_name;
 
 use super::hcl;
 use crate::diagnostic::Location;
@@ -19,6 +18,7 @@ use crate::position::{Cursor, location_of, without_position};
 pub(super) struct Document {
     pub(super) services: Vec<(Location, Value)>,
     pub(super) checks: Vec<(Location, Value)>,
+    pub(super) settings: Vec<Entry>,
     pub(super) warnings: Vec<(Location, String)>,
 }
 
@@ -30,10 +30,10 @@ pub(super) struct Malformed {
 }
 
 /// A key of the top level, with its value or the elements of its list.
-struct Entry {
-    key: String,
-    location: Location,
-    values: Vec<(Location, Value)>,
+pub(crate) struct Entry {
+    pub(super) key: String,
+    pub(super) location: Location,
+    pub(super) values: Vec<(Location, Value)>,
 }
 
 impl Document {
@@ -60,17 +60,11 @@ impl Document {
             ["service", "check"].iter().any(|key| entry.key.eq_ignore_ascii_case(key))
         });
 
-        for Entry { key, location, values } in entries {
-            match key.to_ascii_lowercase().as_str() {
-                "service" | "services" => document.services.extend(values),
-                "check" | "checks" => document.checks.extend(values),
-                _ => {
-                    let key = logged_name(key.as_bytes());
-                    let text = format!(
-                        "'{key}' is ignored: the agent reads only services and checks from this file"
-                    );
-                    document.warnings.push((location, text));
-                }
+        for entry in entries {
+            match entry.key.to_ascii_lowercase().as_str() {
+                "service" | "services" => document.services.extend(entry.values),
+                "check" | "checks" => document.checks.extend(entry.values),
+                _ => document.settings.push(entry),
             }
         }
         Ok(document)

@@ -8,6 +8,7 @@
 //! | `json` | reads a definition from JSON |
 //! | `hcl` | reads HCL as JSON values |
 //! | `document` | the definitions in one file, with their places |
+//! | `settings` | the other keys of those files |
 //! | `unused` | what is missing because a file is not read |
 //! | `directory` | reads the files of `consul_config_dir` |
 
@@ -19,5 +20,6 @@ mod hcl;
 #[cfg(test)]
 mod hcl_tests;
 pub mod json;
+pub(crate) mod settings;
 pub mod status;
 pub(crate) mod unused;

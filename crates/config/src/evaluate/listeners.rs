@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use serfdom_client::{Address, AddressError, PathError};
@@ -66,6 +67,15 @@ pub(super) fn validate_dns_domain(collector: &mut Collector, settings: &Settings
         let remedy = "set a short name such as serf or cluster.internal";
         collector.reject("dns_domain", format!("Invalid DNS domain {domain:?}"), remedy);
     }
+}
+
+pub(super) fn address_limit(collector: &mut Collector) -> Option<NonZeroUsize> {
+    let limit: i64 = collector.values().get("dns_address_limit");
+    if limit < 0 {
+        let remedy = "set 1 for a single address, or 0 for all";
+        collector.reject("dns_address_limit", format!("Invalid DNS address limit {limit}"), remedy);
+    }
+    NonZeroUsize::new(limit.try_into().ok()?)
 }
 
 struct Listener {

@@ -17,8 +17,11 @@ mod tokens;
 mod trust;
 mod warnings;
 
+use std::mem;
+
 use crate::address::HostNames;
 use crate::collector::Collector;
+use crate::consul;
 use crate::evaluated::Config;
 use crate::profile::Profile;
 use crate::sources::Sources;
@@ -71,7 +74,15 @@ pub(crate) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     let tls = tls::server_config(collector);
 
     let checks = tasks::checks(collector, &settings, &node.serf);
-    let services = services::evaluate(collector, &checks, &node.serf);
+    let mut consul_files = services::read_consul_files(collector);
+    let own = consul::settings::Own {
+        settings: &settings,
+        datacenter: &consul_datacenter,
+        dns_addr: listeners.dns,
+    };
+    let mut dns_answers = consul::settings::evaluate(collector, mem::take(&mut consul_files.settings), &own);
+    dns_answers.address_limit = listeners::address_limit(collector).or(dns_answers.address_limit);
+    let services = services::evaluate(collector, consul_files, &checks, &node.serf);
     let templates = tasks::templates(collector, &settings);
     let tokens = tokens::evaluate(collector, &settings);
 
@@ -85,6 +96,7 @@ pub(crate) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
         rpc_addr: listeners.rpc,
         http_addr: listeners.http,
         dns_addr: listeners.dns,
+        dns_answers,
         consul_addr: listeners.consul,
         consul_datacenter,
         tls,

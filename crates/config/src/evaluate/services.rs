@@ -19,7 +19,7 @@ use serfdom_support::text::printable;
 
 use crate::collector::Collector;
 use crate::consul::check::ConsulCheck;
-use crate::consul::directory;
+use crate::consul::directory::{self, Definitions};
 use crate::diagnostic::{Kind, Location};
 use crate::service::{Written, define_node};
 
@@ -31,19 +31,25 @@ enum Place {
     NodeCheck(Location),
 }
 
+/// Reads `consul_config_dir`, if it is set.
+pub(super) fn read_consul_files(collector: &mut Collector) -> Definitions {
+    let consul_dir: String = collector.values().get("consul_config_dir");
+    if consul_dir.is_empty() {
+        return Definitions::default();
+    }
+
+    let native = native(collector);
+    let ids = native.iter().map(|(_, service)| service.id()).collect_tree();
+    directory::read(collector, Path::new(&consul_dir), &ids)
+}
+
 pub(super) fn evaluate(
     collector: &mut Collector,
+    files: Definitions,
     node_checks: &[Check],
     node: &serf::Config,
 ) -> Vec<Definition> {
     let mut written = native(collector);
-    let consul_dir: String = collector.values().get("consul_config_dir");
-    let files = if consul_dir.is_empty() {
-        directory::Definitions::default()
-    } else {
-        let ids = written.iter().map(|(_, service)| service.id()).collect_tree();
-        directory::read(collector, Path::new(&consul_dir), &ids)
-    };
     for (location, service) in files.services {
         written.push((Place::ConsulFile(location), Written::Consul(service)));
     }

@@ -3,7 +3,9 @@
 mod addresses;
 mod consul;
 mod services;
+mod settings;
 mod sites;
+mod targets;
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -205,7 +207,7 @@ fn nearest_members_come_first() {
 }
 
 fn scratch() -> Scratch {
-    Scratch::new(Rng::from_seed([1; 32]))
+    Scratch::new(Rng::from_seed([1; 32]), Instant::now())
 }
 
 #[test]

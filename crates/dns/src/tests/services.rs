@@ -48,7 +48,7 @@ fn service_names_resolve_to_available_instances() {
         ("six.service.serf A", "NOERROR"),
         ("service.serf A", "NOERROR"),
         ("addr.serf A", "NOERROR"),
-        ("7f000001.addr.serf A", "NXDOMAIN"),
+        ("7f00001.addr.serf A", "NXDOMAIN"),
         ("db.service.serf A", "NXDOMAIN"),
         ("v3.web.service.serf A", "NXDOMAIN"),
         ("v2.api.service.serf A", "NXDOMAIN"),

@@ -250,6 +250,9 @@ pub static GROUPS: &[Group] = &[
             .flag("dns-addr", "HOST:PORT", "Answer DNS queries for names such as web.service.serf on this \
                 address. HOST defaults to 127.0.0.1, PORT to 8600. Default: off."),
         agent("dns_domain", Type::Text, "domain that the DNS server answers for").default("serf"),
+        agent("dns_address_limit", Type::Number,
+            "most addresses in one DNS answer, which [spreads the load](../guides/dns.md#spread-the-load); all if not set")
+            .reloads(),
         agent("http_addr", Type::Text, "address of the [HTTP API](http-api.md); disabled if not set")
             .flag("http-addr", "HOST:PORT", "Serve the HTTP API and Prometheus metrics on this address. HOST \
                 defaults to 127.0.0.1, PORT to 7374. Default: off."),

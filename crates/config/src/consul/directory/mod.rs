@@ -19,7 +19,7 @@ use serfdom_support::text::logged_name;
 
 use super::check::{ConsulCheck, validate};
 use super::definition::ConsulService;
-use super::document::{Document, Malformed, has_suffix};
+use super::document::{Document, Entry, Malformed, has_suffix};
 use super::json;
 use super::json::{Rejection, Remark, Unsupported};
 use super::unused::{Defined, files_below};
@@ -34,6 +34,7 @@ const KEY: &str = "consul_config_dir";
 pub(crate) struct Definitions {
     pub(crate) services: Vec<(Location, ConsulService)>,
     pub(crate) node_checks: Vec<(Location, ConsulCheck)>,
+    pub(crate) settings: Vec<Entry>,
 }
 
 /// As in Consul, the last definition of an ID holds, and checks outside a service follow all services.
@@ -58,12 +59,13 @@ pub(crate) fn read(collector: &mut Collector, directory: &Path, native: &BTreeSe
         services: Vec::new(),
         checks: Vec::new(),
     };
-    let mut checks = Vec::new();
+    let (mut checks, mut settings) = (Vec::new(), Vec::new());
     for document in documents {
         for (location, value) in document.services {
             reader.read_service(location, value);
         }
         checks.extend(document.checks);
+        settings.extend(document.settings);
     }
     for (location, value) in checks {
         reader.read_check(location, value);
@@ -72,7 +74,7 @@ pub(crate) fn read(collector: &mut Collector, directory: &Path, native: &BTreeSe
     for path in unused {
         reader.warn_of_unused(path);
     }
-    reader.finish()
+    reader.finish(settings)
 }
 
 /// Whether the agent reads this entry of the directory.
@@ -101,7 +103,11 @@ fn read_file(collector: &mut Collector, path: &Path) -> Option<Document> {
         Ok(file) => file,
         // Consul's packages let only their own user read consul.hcl.
         Err(error) if is_hcl(&whole) && error.source.kind() != io::ErrorKind::FileTooLarge => {
-            warn(collector, &whole, format!("all services and checks of this file are missing: {error}"));
+            warn(
+                collector,
+                &whole,
+                format!("all services, checks and DNS settings of this file are missing: {error}"),
+            );
             return None;
         }
         Err(error) => {
@@ -267,7 +273,7 @@ impl Reader<'_> {
     }
 
     /// Gives each check to its owner.
-    fn finish(self) -> Definitions {
+    fn finish(self, settings: Vec<Entry>) -> Definitions {
         let mut services = last_of_each_id(self.collector, "service", self.services, |it| &it.id);
         let checks = last_of_each_id(self.collector, "check", self.checks, |it| &it.check.id);
 
@@ -296,7 +302,7 @@ impl Reader<'_> {
                 );
             }
         }
-        Definitions { services, node_checks }
+        Definitions { services, node_checks, settings }
     }
 }
 
