@@ -13,8 +13,11 @@ use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::{sleep, timeout};
 
-use crate::platform::process::{OwnedPipe, ProcessTree, SHELL, direct, shell, signal_description};
+use crate::platform::process::{
+    OwnedPipe, ProcessTree, SHELL, direct, shell, signal_description, with_arguments,
+};
 use crate::platform::reaper::Reservation;
+use crate::task::{self, unblock};
 use crate::text::{os_error, printable};
 
 /// Maximum number of bytes of output in an error message.
@@ -70,17 +73,14 @@ pub async fn run(script: &str, file: Option<&Path>, limit: Duration) -> Result<(
 /// Like [`run`], for a program and its arguments. No shell interprets them.
 pub async fn run_program(args: &[String], limit: Duration) -> Result<(), CommandError> {
     let name = args.first().map_or("", String::as_str);
-    let mut command = direct(name);
-    command.args(args.iter().skip(1));
-    run_command(command, &printable(name), limit).await
+    run_command(with_arguments(name, args.get(1..).unwrap_or_default()), &printable(name), limit).await
 }
 
 /// Runs a script, and returns its standard output of at most `size_max` bytes. At a limit, or if the future is dropped,
 /// all its processes are killed. The error is one line for the operator, with the end of the standard error.
 pub async fn output(script: &str, limit: Duration, size_max: usize) -> Result<Vec<u8>, CommandError> {
-    let setup = |command: &mut Command| {
-        ProcessTree::prepare(command.stdin(Stdio::null()).stdout(Stdio::piped()));
-    };
+    let tree = ProcessTree::default();
+    let setup = |command: &mut Command| tree.prepare(command.stdin(Stdio::null()).stdout(Stdio::piped()));
     let (name, spawned) = match spawn(script, setup) {
         // The container image has no shell.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -94,7 +94,7 @@ pub async fn output(script: &str, limit: Duration, size_max: usize) -> Result<Ve
     let (mut leader, mut errors, _reservation) =
         spawned.map_err(|source| CommandError::Start { name, source })?;
     let stdout = leader.stdout.take();
-    let mut group = KillOnDrop { tree: ProcessTree::of(&leader), leader };
+    let mut group = KillOnDrop::new(tree, leader);
 
     // The exit status is read last. Until then, the tree includes a background process that keeps the output open.
     let finish = async {
@@ -113,7 +113,7 @@ pub async fn output(script: &str, limit: Duration, size_max: usize) -> Result<Ve
         () = sleep(limit) => Err(CommandError::Timeout(limit)),
         never = errors.read(REPORTED_MAX).then(|()| pending()) => never,
     };
-    drop(group);
+    group.kill_in_background();
 
     match result {
         Ok(bytes) => Ok(bytes),
@@ -151,21 +151,22 @@ impl CommandError {
 }
 
 async fn run_command(command: Command, name: &str, limit: Duration) -> Result<(), CommandError> {
-    let setup = |command: &mut Command| {
-        ProcessTree::prepare(command.stdin(Stdio::null()));
-    };
+    let tree = ProcessTree::default();
+    let setup = |command: &mut Command| tree.prepare(command.stdin(Stdio::null()));
     let (leader, mut output, _reservation) = spawn_command(command, setup)
         .map_err(|source| CommandError::Start { name: name.to_owned(), source })?;
-    let mut group = KillOnDrop { tree: ProcessTree::of(&leader), leader };
+    let mut group = KillOnDrop::new(tree, leader);
 
     let status = tokio::select! {
         status = group.leader.wait() => status?,
-        () = sleep(limit) => return Err(CommandError::Timeout(limit)),
+        () = sleep(limit) => {
+            group.kill_in_background();
+            return Err(CommandError::Timeout(limit));
+        }
         never = output.read(REPORTED_MAX).then(|()| pending()) => never,
     };
     if status.success() {
-        // A daemon that the script has started would receive SIGPIPE from a closed pipe.
-        tokio::spawn(async move { output.read(0).await });
+        output.discard_the_rest();
         return Ok(());
     }
 
@@ -190,6 +191,18 @@ async fn with_end_of_output(cause: CommandError, mut output: Output) -> CommandE
 struct KillOnDrop {
     tree: ProcessTree,
     leader: Child,
+}
+
+impl KillOnDrop {
+    fn new(mut tree: ProcessTree, leader: Child) -> Self {
+        tree.attach(&leader);
+        Self { tree, leader }
+    }
+
+    /// The search for the processes takes milliseconds, or longer if one of them hangs. The node must not wait for it.
+    fn kill_in_background(self) {
+        drop(unblock(move || drop(self)));
+    }
 }
 
 impl Drop for KillOnDrop {
@@ -217,6 +230,11 @@ impl Output {
             self.tail.extend(&buffer[..len]);
             self.tail.drain(..self.tail.len().saturating_sub(kept));
         }
+    }
+
+    /// Keeps reading in a task. A daemon that the script has started would receive SIGPIPE from a closed pipe.
+    pub fn discard_the_rest(mut self) {
+        task::spawn(async move { self.read(0).await });
     }
 }
 

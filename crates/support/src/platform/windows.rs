@@ -50,6 +50,12 @@ pub mod process {
         Command::new(program)
     }
 
+    pub fn with_arguments(program: &str, arguments: &[String]) -> Command {
+        let mut command = direct(program);
+        command.args(arguments);
+        command
+    }
+
     pub fn shell(script: &str) -> Command {
         let mut command = Command::new(SHELL);
         // `cmd` does not understand escaped quotes. With /S it removes the outer quotes and keeps all others.
@@ -67,18 +73,19 @@ pub mod process {
         name.iter().map(|&byte| if is_safe(byte) { byte } else { b'_' }).collect()
     }
 
-    /// A job object. A process that the shell starts before [`ProcessTree::of`] returns is not part of it.
+    /// A job object. A process that the shell starts before [`ProcessTree::attach`] returns is not part of it.
+    #[derive(Default)]
     pub struct ProcessTree(Option<Job>);
 
     impl ProcessTree {
-        pub fn prepare(command: &mut Command) {
+        pub fn prepare(&self, command: &mut Command) {
             command.creation_flags(CREATE_NEW_PROCESS_GROUP);
         }
 
-        pub fn of(leader: &Child) -> Self {
+        pub fn attach(&mut self, leader: &Child) {
             // The assignment fails if the leader has already exited.
             let assign = |job: Job| job.assign_process(leader.raw_handle()? as isize).ok().map(|()| job);
-            Self(Job::create().ok().and_then(assign))
+            self.0 = Job::create().ok().and_then(assign);
         }
 
         /// Windows has no request to end that a script could handle.

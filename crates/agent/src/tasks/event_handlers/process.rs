@@ -4,16 +4,18 @@ use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::future::pending;
-use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, mem};
 
+use futures_util::FutureExt;
 use serfdom_agent_core::problems::Fault;
 use serfdom_client::remote::queries::{HandlerResult, HandlerStatus};
 use serfdom_support::platform::process::ProcessTree;
 use serfdom_support::shell;
 use serfdom_support::shell::exit_description;
+use serfdom_support::task::{spawn, unblock};
 use serfdom_support::text::{os_error, printable};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{ChildStdin, Command};
@@ -25,9 +27,9 @@ pub(super) const KEPT_MAX: usize = 8192;
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// Time between SIGTERM and SIGKILL.
 const TERMINATION_GRACE: Duration = Duration::from_secs(2);
-/// How long the output is read after SIGKILL. Only processes that have left the process group can still hold
-/// it open.
-const OUTPUT_GRACE: Duration = Duration::from_secs(1);
+/// How long a run waits for the end of its output after the shell has exited. A script may leave a short job in the
+/// background whose output belongs to the response, or a daemon that keeps the output open for good.
+const BACKGROUND_WAIT: Duration = Duration::from_secs(5);
 
 /// A script, and what it receives for one event of the type `kind`.
 pub(super) struct ScriptRun {
@@ -62,12 +64,6 @@ impl Outcome {
     fn short_output(&self) -> &[u8] {
         &self.output[self.output.len().saturating_sub(KEPT_MAX)..]
     }
-}
-
-/// The timeout of a run, and the processes that it ends.
-struct TimeLimit {
-    timeout: Duration,
-    processes: ProcessTree,
 }
 
 impl ScriptRun {
@@ -156,36 +152,34 @@ impl ScriptRun {
         log::error!(target: "agent", "Error invoking script '{}': {error}", self.script);
     }
 
-    /// Waits until the shell has exited and all processes have closed the output.
+    /// Waits until the shell has exited, and then a little for processes that have the output open.
     async fn run_to_end(&self, input_guard: impl Send, shutdown: impl Future) -> io::Result<Outcome> {
+        let mut processes = ProcessTree::default();
         let (mut child, mut output, _reservation) =
-            shell::spawn(&self.script, |command| self.prepare(command))?;
-        let time_limit =
-            self.timeout.map(|timeout| TimeLimit { timeout, processes: ProcessTree::of(&child) });
+            shell::spawn(&self.script, |command| self.prepare(command, &processes))?;
+        processes.attach(&child);
         let stdin = child.stdin.take();
         let mut timed_out = false;
 
-        let end = async {
-            if self.timeout.is_some() {
-                // The exit status is read last. Until then no other process can get the id of the process
-                // group, which may still have to be killed.
-                let _ = output.read(self.kept).await;
-            } else {
-                let _ = tokio::join!(child.wait(), output.read(self.kept));
+        let exit = async {
+            tokio::select! {
+                biased;
+                status = child.wait() => return status,
+                () = self.timeout_expires(shutdown) => timed_out = true,
             }
+            self.terminate(processes).await;
             child.wait().await
         };
 
-        let termination = async {
-            let Some(limit) = time_limit else { return pending().await };
-
-            let is_shut_down = timeout(limit.timeout, shutdown).await.is_ok();
-            if is_shut_down {
-                return pending().await;
+        let end = async {
+            let status = tokio::select! {
+                status = exit => status,
+                never = output.read(self.kept).then(|()| pending()) => never,
+            };
+            if timeout(BACKGROUND_WAIT, output.read(self.kept)).await.is_err() {
+                self.warn_of_open_output();
             }
-
-            timed_out = true;
-            self.terminate(limit.processes).await;
+            status
         };
 
         // The run does not wait for these two, and does not end with them.
@@ -196,13 +190,24 @@ impl ScriptRun {
 
         let status = tokio::select! {
             status = end => status?,
-            () = termination => child.wait().await?,
             never = input_and_warning => match never {},
         };
-        Ok(Outcome { status, output: output.tail.into(), total: output.total, timed_out })
+        let outcome =
+            Outcome { status, output: mem::take(&mut output.tail).into(), total: output.total, timed_out };
+        output.discard_the_rest();
+        Ok(outcome)
     }
 
-    fn prepare(&self, command: &mut Command) {
+    async fn timeout_expires(&self, shutdown: impl Future) {
+        let Some(limit) = self.timeout else { return pending().await };
+
+        let is_shut_down = timeout(limit, shutdown).await.is_ok();
+        if is_shut_down {
+            pending().await
+        }
+    }
+
+    fn prepare(&self, command: &mut Command, processes: &ProcessTree) {
         for (name, value) in &self.environment {
             command.env(name, value);
         }
@@ -211,7 +216,7 @@ impl ScriptRun {
         // Without a timeout it stays in the agent's process group, as scripts may expect: Ctrl-C interrupts
         // both.
         if self.timeout.is_some() {
-            ProcessTree::prepare(command);
+            processes.prepare(command);
         }
     }
 
@@ -230,13 +235,28 @@ impl ScriptRun {
         log::warn!(target: "agent", "Script '{}' slow, execution exceeding {SLOW_AFTER:?}", self.script);
     }
 
+    fn warn_of_open_output(&self) {
+        log::warn!(
+            target: "agent",
+            "script '{}' has exited, but a background process still has its output open, which delayed later events by \
+             {BACKGROUND_WAIT:?}; redirect that output, as in `app >/dev/null 2>&1 &`",
+            self.script
+        );
+    }
+
+    /// Returns after SIGTERM. SIGKILL follows even if the run has ended by then.
     async fn terminate(&self, mut processes: ProcessTree) {
         log::error!(target: "agent", "script '{}' timed out, terminating it", self.script);
-        processes.terminate();
-        sleep(TERMINATION_GRACE).await;
+        let terminated = unblock(move || {
+            processes.terminate();
+            processes
+        });
+        let Ok(mut processes) = terminated.await else { return };
 
-        processes.kill();
-        sleep(OUTPUT_GRACE).await;
+        spawn(async move {
+            sleep(TERMINATION_GRACE).await;
+            let _ = unblock(move || processes.kill()).await;
+        });
     }
 }
 
@@ -352,7 +372,7 @@ mod tests {
     fn script_is_ended_after_timeout_with_all_its_processes() {
         for (n, script) in [
             "echo x; sleep 1000",
-            "sleep 1000 & sleep 1000 & exit 0",
+            "sleep 1000 & sleep 1000 & wait",
             "trap '' TERM; while :; do sleep 0.01; done",
             "yes",
             "exec >&- 2>&-; sleep 1000",
@@ -375,22 +395,18 @@ mod tests {
     }
 
     #[test]
-    fn process_outside_the_group_does_not_extend_the_timeout() {
-        // `setsid` starts a process in a session of its own, which keeps the output open.
-        let script = "setsid sleep 100 & echo $!; sleep 1000";
-        if std::process::Command::new("setsid").arg("true").status().is_err() {
-            return serfdom_testing::skip("setsid is not installed");
-        }
-        let marker = format!("escaped-{}", std::process::id());
-        let environment = vec![("SERF_TEST_RUN".into(), marker.into())];
-        let done =
-            run_to_end(&ScriptRun { timeout: Some(Duration::from_secs(1)), environment, ..run(script) });
-        let done = done.expect("it ran");
-        assert!(done.timed_out);
-        let output = String::from_utf8(done.output).expect("a number or nothing");
-        if let Some(pid) = output.lines().next() {
-            let _ = std::process::Command::new("kill").arg(pid).status();
-        }
+    fn daemon_of_a_successful_script_outlives_the_run_and_the_timeout() {
+        let marker = format!("{}-daemon", std::process::id());
+        let environment = vec![("SERF_TEST_RUN".into(), marker.clone().into())];
+        let script = "sleep 1000 2>&1 >/dev/null & echo $!";
+        let run = ScriptRun { timeout: Some(BACKGROUND_WAIT / 2), environment, ..run(script) };
+
+        let pid = response(run).expect("the run has succeeded");
+
+        assert!(!cfg!(target_os = "linux") || exists(&format!("SERF_TEST_RUN={marker}")));
+        assert!(
+            std::process::Command::new("kill").arg(pid.trim()).status().expect("kill is there").success()
+        );
     }
 
     #[test]

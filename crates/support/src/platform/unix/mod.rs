@@ -5,6 +5,7 @@ pub mod files;
 pub mod init;
 pub mod open_files;
 pub mod process;
+mod process_tree;
 pub mod reaper;
 pub mod restart;
 pub mod socket;

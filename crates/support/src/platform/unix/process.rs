@@ -1,4 +1,4 @@
-//! The shell, the processes of a script, and the resources of this process.
+//! The shell, other programs, and the resources of this process.
 
 use std::ffi::{OsStr, OsString};
 use std::os::fd::OwnedFd;
@@ -9,16 +9,17 @@ use std::process::ExitStatus;
 use std::time::Duration;
 use std::{fs, io};
 
-use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process_group, setrlimit};
+use rustix::process::{Resource, Rlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
 use super::open_files;
+pub use super::process_tree::ProcessTree;
 
 /// The shell that runs scripts.
 pub(crate) const SHELL: &str = "/bin/sh";
-/// Sets the soft limit of open files to `$1`, and then runs the script in `$2` with the shell in `$0`.
-const WITH_FILE_LIMIT: &str = r#"ulimit -S -n "$1" 2>/dev/null; exec "$0" -c "$2""#;
+/// Passes a script to its shell. As an argument, it would make `pgrep -f NAME` and `pkill -f NAME` find that shell.
+const SCRIPT_VARIABLE: &str = "SERFDOM_SCRIPT";
 
 /// Set if the standard input has the parcel of the previous process.
 pub(super) const RESTART_VARIABLE: &str = "SERFDOM_RESTART";
@@ -28,11 +29,27 @@ pub(crate) type OwnedPipe = OwnedFd;
 
 /// Creates the command that runs a script.
 pub fn shell(script: &str) -> Command {
-    let mut command = direct(SHELL);
-    match open_files::INHERITED.get() {
-        None => command.args(["-c", script]),
-        Some(limit) => command.args(["-c", WITH_FILE_LIMIT, SHELL, &limit.to_string(), script]),
+    let limit = open_files::INHERITED.get().map(|limit| format!("ulimit -S -n {limit} 2>/dev/null; "));
+    with_script(SHELL, &limit.unwrap_or_default(), script)
+}
+
+/// Creates the command for a program with its arguments. `sh -c SCRIPT` gets its script in the way of [`shell`].
+pub fn with_arguments(program: &str, arguments: &[String]) -> Command {
+    let is_shell = matches!(program.rsplit('/').next(), Some("sh" | "ash" | "bash" | "dash"));
+    let (mut command, rest) = match arguments {
+        [flag, script, rest @ ..] if is_shell && flag == "-c" && !script.starts_with(['-', '+']) => {
+            (with_script(program, "", script), rest)
+        }
+        _ => (direct(program), arguments),
     };
+    command.args(rest);
+    command
+}
+
+fn with_script(shell: &str, preamble: &str, script: &str) -> Command {
+    let run = format!(r#"{preamble}eval "unset {SCRIPT_VARIABLE}; ${SCRIPT_VARIABLE}""#);
+    let mut command = direct(shell);
+    command.args(["-c", &run]).env(SCRIPT_VARIABLE, script);
     command
 }
 
@@ -53,39 +70,6 @@ pub fn environment_text(bytes: Vec<u8>) -> OsString {
 /// Makes a name from a peer safe as the value of a variable. This shell never runs a value that it expands.
 pub fn shell_safe(name: &[u8]) -> Vec<u8> {
     name.to_vec()
-}
-
-/// All processes of a script: a process group.
-pub struct ProcessTree(Option<Pid>);
-
-impl ProcessTree {
-    /// Makes the command the leader of a new tree.
-    pub fn prepare(command: &mut Command) {
-        command.process_group(0);
-    }
-
-    /// The tree of a prepared command. It is valid until the leader's exit status has been read.
-    pub fn of(leader: &Child) -> Self {
-        let id = leader.id().and_then(|id| i32::try_from(id).ok());
-        Self(id.and_then(Pid::from_raw))
-    }
-
-    /// Asks all processes to end.
-    pub fn terminate(&mut self) {
-        self.send(Signal::TERM);
-    }
-
-    /// Ends all processes at once.
-    pub fn kill(&mut self) {
-        self.send(Signal::KILL);
-    }
-
-    fn send(&self, signal: Signal) {
-        if let Some(group) = self.0 {
-            // The process group may have just ended.
-            let _ = kill_process_group(group, signal);
-        }
-    }
 }
 
 /// Describes the signal that has ended a process, in the words of Go's `os` package.
