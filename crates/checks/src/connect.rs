@@ -26,7 +26,7 @@ pub(crate) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
 
     loop {
         if let Some(address) = addresses.next() {
-            attempts.push(TcpStream::connect(address));
+            attempts.push(connect_to(address));
         }
 
         let Ok(ended) = timeout(NEXT_ADDRESS_DELAY, attempts.next()).await else { continue };
@@ -38,6 +38,19 @@ pub(crate) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
             }
         }
     }
+}
+
+/// Connects to one address.
+///
+/// If a local port is closed, the system may choose it as the source port, and the socket then connects to itself.
+pub(crate) async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    if stream.peer_addr().is_ok_and(|peer| stream.local_addr().is_ok_and(|local| local == peer)) {
+        // A reset frees the port at once. After an orderly close, the service couldn't listen on it for a minute.
+        stream.set_zero_linger()?;
+        return Err(io::ErrorKind::ConnectionRefused.into());
+    }
+    Ok(stream)
 }
 
 /// The addresses for `HOST:PORT`. The C library reads the short forms of IPv4.

@@ -30,6 +30,7 @@ pub mod url;
 mod verifier;
 
 use std::any::Any;
+use std::io;
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
@@ -38,7 +39,6 @@ use serfdom_discovery::check;
 use serfdom_discovery::check::{Check, Outcome};
 use serfdom_discovery::service::CheckStatus;
 use serfdom_support::shell;
-use tokio::net::TcpStream;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use self::endpoint::Endpoint;
@@ -116,7 +116,7 @@ pub async fn attempt(check: &Check) -> Outcome {
         Test::Invalid(error) => return Outcome::new(CheckStatus::Failing, error),
         Test::Program(args) => return attempt_program(args, limit).await,
         Test::Tcp(address) => timeout(limit, attempt_tcp(address)).await,
-        Test::Run(command) => timeout(limit, shell::run(command, None, limit).err_into()).await,
+        Test::Run(command) => Ok(shell::run(command, None, limit).err_into().await),
     };
     match result {
         Ok(Ok(())) => Outcome::new(CheckStatus::Passing, ""),
@@ -137,7 +137,12 @@ async fn attempt_program(args: &[String], limit: Duration) -> Outcome {
 async fn attempt_tcp(address: &str) -> Result<(), AttemptError> {
     let describe = |source| AttemptError::Connect { address: address.to_owned(), source };
 
-    let addresses = connect::look_up(address).await.map_err(describe)?;
-    TcpStream::connect(addresses.as_slice()).await.map_err(describe)?;
-    Ok(())
+    let mut last_error = io::Error::other("the host has no address");
+    for address in connect::look_up(address).await.map_err(describe)? {
+        match connect::connect_to(address).await {
+            Ok(_) => return Ok(()),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(describe(last_error))
 }

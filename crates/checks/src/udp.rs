@@ -30,6 +30,10 @@ async fn exchange(server: &Endpoint, limit: Duration) -> io::Result<()> {
 
     let socket = UdpSocket::bind((local, 0)).await?;
     socket.connect(address).await?;
+    // The system has chosen the port because it was closed, and the socket would receive its own datagram.
+    if socket.local_addr()? == socket.peer_addr()? {
+        return Err(ErrorKind::ConnectionRefused.into());
+    }
     socket.send(&[]).await?;
 
     let time_left = limit.saturating_sub(start.elapsed());

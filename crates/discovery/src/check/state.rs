@@ -86,6 +86,11 @@ impl State {
         is_first || self.status != before
     }
 
+    /// Lets the next outcome decide alone, as the first one does.
+    pub(crate) fn forget_results(&mut self) {
+        self.has_result = false;
+    }
+
     /// Returns the number of such results in a row. It is the maximum if they have already decided.
     fn count(&mut self, has_failed: bool) -> u32 {
         if has_failed != self.is_failing() {

@@ -11,6 +11,7 @@
 //! | `clone` | removes the registrations of another node whose disk was cloned |
 //! | `stored` | the formats of `services.json` and its log |
 
+mod attempts;
 pub mod clone;
 pub mod error;
 mod files;

@@ -1,14 +1,15 @@
 //! Does the work that `Local` returns. The task sleeps without a timer while there is none.
 
 use std::mem;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use serfdom::proto::serf::Readiness;
 use serfdom::proto::vec_map::VecMap;
 use serfdom::{NodeState, Serf, Tags};
-use serfdom_checks::repeat;
 use serfdom_config::Config;
 use serfdom_discovery::check::Check;
 use serfdom_discovery::local::actions::{Action, CheckKey, Target, Write, WriteError};
@@ -22,6 +23,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use super::attempts::Attempts;
 use super::error::{NoRoomForDrain, ReadError};
 use super::files::Files;
 use super::handle::LocalNode;
@@ -65,6 +67,8 @@ struct Worker {
     attempts: VecMap<CheckKey, JoinSet<()>>,
     /// The earliest time for the first attempt of the next check.
     next_start: Instant,
+    /// Whether the agent has what it needs to answer its clients.
+    agent_answers: watch::Sender<bool>,
 }
 
 impl RestoredTags {
@@ -90,13 +94,19 @@ impl RestoredTags {
             Restored { files: files.targets(), tags, stored, report_age: files.read_report_age(), handover };
 
         let shared = Arc::new(Shared::new(config, restored, telemetry, history));
-        let mut worker =
-            Worker { shared, files: Arc::new(files), attempts: VecMap::new(), next_start: Instant::now() };
+        let mut worker = Worker {
+            shared,
+            files: Arc::new(files),
+            attempts: VecMap::new(),
+            next_start: Instant::now(),
+            agent_answers: watch::Sender::new(false),
+        };
         for action in worker.shared.poll().actions {
             // A starting node has no other work.
             if let Action::StartCheck(key, check) = action {
                 let due = worker.shared.next_attempt(&key);
-                worker.start_check(key, check, due);
+                let agent_answers = awaits_results.then(|| worker.agent_answers.subscribe());
+                worker.start_check(key, check, due, agent_answers);
             }
         }
         Ok(StartingNode { worker, unused, awaits_results })
@@ -163,11 +173,12 @@ impl LocalTask {
 impl Worker {
     async fn run(mut self, serf: Serf, has_stopped_checks: watch::Sender<bool>) {
         let mut writes = FuturesUnordered::new();
+        let mut is_ready = pin!(has_state(&serf));
         loop {
             let Work { actions, deadline } = self.shared.poll();
             for action in actions {
                 match action {
-                    Action::StartCheck(key, check) => self.start_check(key, check, None),
+                    Action::StartCheck(key, check) => self.start_check(key, check, None, None),
                     Action::StopCheck(key) => _ = self.attempts.remove(&key),
                     Action::StopAllChecks => {
                         self.stop_all_checks().await;
@@ -179,6 +190,9 @@ impl Worker {
 
             tokio::select! {
                 () = self.shared.changed() => {}
+                () = &mut is_ready, if !*self.agent_answers.borrow() => {
+                    self.agent_answers.send_replace(true);
+                }
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
                 Some((target, result)) = writes.next() => {
                     // A write that fails because the node has left needs no warning and no repetition.
@@ -214,13 +228,21 @@ impl Worker {
     }
 
     /// `due` is the time of the first attempt, for a check that continues the interval of the last agent.
-    fn start_check(&mut self, key: CheckKey, check: Box<Check>, due: Option<Instant>) {
+    fn start_check(
+        &mut self,
+        key: CheckKey,
+        check: Box<Check>,
+        due: Option<Instant>,
+        agent_answers: Option<watch::Receiver<bool>>,
+    ) {
         let earliest = self.next_start.max(Instant::now());
         self.next_start = earliest + START_PAUSE;
         let start = due.map_or(earliest, |due| due.max(earliest));
 
         let mut task = JoinSet::new();
-        task.spawn(make_attempts(self.shared.clone(), key.clone(), check, start));
+        task.spawn(
+            Attempts { shared: self.shared.clone(), key: key.clone(), check }.run(start, agent_answers),
+        );
         self.attempts.insert(key, task);
     }
 
@@ -233,10 +255,11 @@ impl Worker {
     }
 }
 
-async fn make_attempts(shared: Arc<Shared>, key: CheckKey, check: Box<Check>, start: Instant) {
-    sleep_until(start).await;
-    repeat(&check, |outcome| shared.change(|local, now| local.record_attempt(&key, &check, outcome, now)))
-        .await;
+/// Waits until the node has the services of its cluster, and a moment for the values.
+async fn has_state(serf: &Serf) {
+    // A node that exchanges no state has nothing to wait for.
+    let _ = serf.member_states().caught_up().await;
+    serf.wait_for_readiness(Readiness::HasState).await;
 }
 
 async fn write(content: Write, files: Arc<Files>, serf: &Serf) -> (Target, Result<(), WriteError>) {

@@ -29,6 +29,14 @@ impl Services {
         }
     }
 
+    pub(in crate::local) fn forget_results(&mut self, key: &CheckKey, check: &Check) {
+        if let Some((index, running)) = self.checks.find(key)
+            && running.check.attempts() == Some(check)
+        {
+            self.checks.change(key.owner(), |checks| checks[index].state.forget_results());
+        }
+    }
+
     pub(in crate::local) fn report(&mut self, report: Report<'_>, now: Instant) -> Result<(), RegistryError> {
         match report {
             Report::OfService { id, check, result } => self.report_service(id, check, &result, now),

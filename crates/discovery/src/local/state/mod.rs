@@ -285,6 +285,11 @@ impl Local {
         }
     }
 
+    /// Lets the next attempt of a check decide alone, because the earlier ones prove nothing.
+    pub fn forget_results(&mut self, key: &CheckKey, check: &Check) {
+        self.services.forget_results(key, check);
+    }
+
     pub fn update_remote_aliases(&mut self, catalog: &Catalog, now: Instant) {
         if self.phase == Phase::Running {
             self.services.update_remote_aliases(&self.name, catalog, now);
