@@ -1,6 +1,6 @@
-//! Mistakes that don't stop a rendering, but usually leave something out: a field that doesn't exist, or an argument
-//! that nothing can match.
+//! Mistakes that don't stop a rendering, but usually make its result wrong, and the warning for each.
 
+use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use minijinja::Value;
@@ -31,6 +31,17 @@ pub(crate) enum Doubt {
         name: String,
         kind: &'static str,
     },
+    /// No service has this name, but one has `meant`, which is a part of it.
+    ServiceName {
+        name: String,
+        meant: String,
+    },
+    LostLineBreak {
+        line: usize,
+    },
+    TextAsNumber {
+        line: usize,
+    },
 }
 
 /// The doubts of one rendering. Clones share them.
@@ -55,8 +66,13 @@ impl Doubts {
         self.list().retain(is_kept);
     }
 
-    pub(crate) fn describe(&self) -> Option<String> {
-        let texts: Vec<_> = self.list().iter().map(Doubt::describe).collect();
+    pub(crate) fn take(&self) -> Vec<Doubt> {
+        mem::take(&mut self.list())
+    }
+
+    /// `source` is the text of the template.
+    pub(crate) fn describe(&self, source: &str) -> Option<String> {
+        let texts: Vec<_> = self.list().iter().map(|doubt| doubt.describe(source)).collect();
         (!texts.is_empty()).then(|| texts.join("; "))
     }
 
@@ -66,7 +82,7 @@ impl Doubts {
 }
 
 impl Doubt {
-    fn describe(&self) -> String {
+    fn describe(&self, source: &str) -> String {
         match self {
             Self::InstanceField(name) => missing_field("instances", name, INSTANCE_FIELDS),
             Self::MemberField(name) => missing_field("members", name, MEMBER_FIELDS),
@@ -85,8 +101,29 @@ impl Doubt {
             Self::Argument { name, kind } => {
                 format!("the argument '{}' is {kind}, so nothing matches it (pass one text)", shown(name))
             }
+            Self::ServiceName { name, meant } => format!(
+                "{} asks for the service '{}', but only '{meant}' exists (pass the name alone, and select with \
+                 arguments, as in services(\"{meant}\", tag=\"TAG\", site=\"SITE\"))",
+                place_of(name, source),
+                shown(name)
+            ),
+            Self::LostLineBreak { line } => format!(
+                "line {line} loses its line break, because it ends with a tag (end the tag with +%}} or +#}} to keep \
+                 the break, or with -%}} or -#}} if you mean to join the lines)"
+            ),
+            Self::TextAsNumber { line } => format!(
+                "line {line} compares text with a number, which gives the same result for any text (tags, metadata \
+                 and values are text, so convert them, as in s.meta.version | int >= 2)"
+            ),
         }
     }
+}
+
+/// The line that has a text in quotes. A template may also compute the text.
+fn place_of(text: &str, source: &str) -> String {
+    let quoted = [format!("\"{text}\""), format!("'{text}'")];
+    let index = source.lines().position(|line| quoted.iter().any(|it| line.contains(it)));
+    index.map_or_else(|| "the template".to_owned(), |index| format!("line {}", index + 1))
 }
 
 fn missing_field(owners: &str, name: &str, fields: &str) -> String {

@@ -12,7 +12,7 @@ use crate::doubts::Doubts;
 use crate::errors::describe;
 use crate::functions::{Ask, Input, context};
 use crate::limits::{LimitedOutput, OUTPUT_MAX, RECURSION_MAX};
-use crate::{filters, trial};
+use crate::{filters, probes, trial};
 
 /// The input of the engine. Without a cluster, only the syntax is checked.
 pub(crate) type Job = (Source, Option<Input>);
@@ -61,7 +61,7 @@ pub(crate) fn render(
     steps: Option<u64>,
 ) -> Result<Rendered, String> {
     let doubts = Doubts::default();
-    let describe = |error| describe(&path, &error, doubts.describe());
+    let describe = |error| describe(&path, &error, doubts.describe(&text));
     let mut engine = environment(steps).map_err(describe)?;
     if cluster.as_ref().is_some_and(|input| input.is_trial) {
         engine.set_fuel(Some(trial::STEPS));
@@ -73,8 +73,9 @@ pub(crate) fn render(
     let mut output = LimitedOutput::default();
     if let Some(input) = cluster {
         let is_trial = input.is_trial;
-        let ask: Ask = if is_trial { Box::new(|query| Ok(vec![trial::answer(query)])) } else { ask };
-        let rendered = template.render_captured_to(context(input, ask, doubts.clone()), &mut output);
+        let ask: Ask = if is_trial { Box::new(|query| Ok(trial::answer(query))) } else { ask };
+        let context = context(input, ask, doubts.clone());
+        let rendered = template.render_captured_to(context.clone(), &mut output);
 
         if is_trial {
             // An error may come from the made-up data, so it only ends the search.
@@ -84,6 +85,12 @@ pub(crate) fn render(
         } else {
             rendered.map_err(describe)?;
         }
+
+        // The altered templates may stray from the real one, so only their own findings count.
+        let found = doubts.take();
+        let probed = probes::run(engine.clone(), &text, &context);
+        doubts.take();
+        found.into_iter().chain(probed).for_each(|doubt| doubts.add(doubt));
     }
 
     let result = String::from_utf8(output.bytes).map_err(|error| format!("{path}: {error}"))?;
@@ -91,7 +98,7 @@ pub(crate) fn render(
     Ok(Rendered {
         text: result,
         uses_round_trips: names.contains("rtt") || names.contains("nearest"),
-        warning: doubts.describe().map(|doubts| format!("{path}: {doubts}")),
+        warning: doubts.describe(&text).map(|doubts| format!("{path}: {doubts}")),
     })
 }
 

@@ -19,10 +19,14 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// changed, or if it has failed before. Returns the outcome for each template.
 pub async fn update(group: &[Template], cluster: &impl Cluster) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
-    for template in group {
+    for (template, text) in group.iter().zip(render_together(group, cluster).await) {
         template.remove_leftovers().await;
-        outcomes.push(template.write(cluster).await);
+        outcomes.push(match text {
+            Ok(text) => template.write(text).await,
+            Err(error) => Err(error),
+        });
     }
+
     let limit = group.iter().map(|it| it.settings.timeout.to_std()).max().unwrap_or_default();
     let command_result = OnceCell::new();
     for (template, outcome) in group.iter().zip(&mut outcomes) {
@@ -39,11 +43,35 @@ pub async fn update(group: &[Template], cluster: &impl Cluster) -> Vec<Outcome> 
     outcomes
 }
 
+/// Renders all templates from one state of the cluster, so that a certificate and its key, for example, belong together.
+async fn render_together(group: &[Template], cluster: &impl Cluster) -> Vec<Result<String, TemplateError>> {
+    cluster.settled().await;
+    let awaits_join: Vec<_> = group.iter().map(|template| template.awaits_join(cluster)).collect();
+    let mut snapshot = cluster.snapshot();
+    if group.iter().any(Template::may_use_values) {
+        snapshot.freeze_values();
+    }
+
+    let mut texts = Vec::new();
+    for (template, awaits_join) in group.iter().zip(awaits_join) {
+        let text = async {
+            // A missing file is created before the join, because its program may need it to start.
+            if awaits_join && template.has_file().await? {
+                return Err(TemplateError::AwaitsJoin);
+            }
+            template.render_from(snapshot.clone(), cluster).await
+        };
+        texts.push(text.await);
+    }
+    texts
+}
+
 /// Calls [`update`] at the start and after changes, until the sender of `changes` is dropped. An update that has
 /// begun is completed. `report` receives each outcome, and whether it is news that is worth a log line.
 ///
 /// A change of reachability ends the wait for further changes, because requests fail meanwhile. The command still runs
-/// at most once per `wait`. A `wait` above the default shows that the command is costly, and is never shortened.
+/// at most once per `wait`. A `wait` above the default shows that the command is costly, and is only shortened for a
+/// file that doesn't exist yet.
 pub async fn follow(
     group: &[Template],
     cluster: &impl Cluster,
@@ -64,7 +92,11 @@ pub async fn follow(
             }
             sleep_until(earliest_update).await;
         };
-        let _ = timeout(wait_max, quiet).await;
+        // Later on, one file that can't be written must not cost the others their wait.
+        let files = count_files(group).await;
+        let is_urgent = if previous.is_empty() { files < group.len() } else { files == 0 };
+        // The short wait usually lets the join finish, so that the first file is complete.
+        let _ = timeout(if is_urgent { wait_max.min(WAIT_DEFAULT) } else { wait_max }, quiet).await;
         if changes.has_changed().is_err() {
             return;
         }
@@ -88,6 +120,14 @@ pub async fn follow(
         previous = outcomes;
         let _ = timeout(pause.unwrap_or(Duration::MAX), changes.changed()).await;
     }
+}
+
+async fn count_files(group: &[Template]) -> usize {
+    let mut count = 0;
+    for template in group {
+        count += usize::from(template.has_file().await == Ok(true));
+    }
+    count
 }
 
 fn is_news(previous: &Outcome, outcome: &Outcome) -> bool {

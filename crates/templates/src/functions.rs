@@ -19,6 +19,9 @@ use crate::doubts::{Doubt, Doubts, MEMBER_FIELDS};
 use crate::objects::{Instance, Member, is_on_a_member, placement, round_trip_to};
 use crate::query::{MemberRow, Query, Row, Text};
 
+/// Most parts of a name that are tried as the name of a service. Each takes a query.
+const NAME_PARTS_MAX: usize = 8;
+
 /// Answers a query, or returns the reason why the template cannot be rendered now.
 pub(crate) type Ask = Box<dyn Fn(&Query) -> Result<Vec<Row>, String> + Send + Sync>;
 
@@ -160,7 +163,11 @@ impl Functions {
             }
         }
 
-        let instances = self.result(Query::Instances { name, tag, member_tags, only_available }, |rows| {
+        let query = Query::Instances { name: name.clone(), tag, member_tags, only_available };
+        let instances = self.result(query, |rows| {
+            if let Some(name) = name.filter(|_| rows.is_empty()) {
+                self.review_name(name);
+            }
             state.consume_fuel(rows.len() as u64 / 4)?;
             let instance = |row| {
                 let Row::Instance(row) = row else { return None };
@@ -170,6 +177,33 @@ impl Functions {
             Ok(Some(rows.into_iter().filter_map(instance).collect()))
         })?;
         Ok(instances.unwrap_or_default())
+    }
+
+    /// Other tools put a tag, a domain or options into the name, as in `v2.web`, `web.service.consul` and `web@dc1`. A
+    /// service may have no instances yet, so a name is only doubtful if a part of it exists.
+    fn review_name(&self, name: String) {
+        let exists = |name: &str| {
+            let query = Query::Instances {
+                name: Some(name.into()),
+                tag: None,
+                member_tags: Vec::new(),
+                only_available: false,
+            };
+            (self.ask)(&query).is_ok_and(|rows| !rows.is_empty())
+        };
+        let is_separator = |character: char| !character.is_ascii_alphanumeric() && !"-_".contains(character);
+        if !name.contains(is_separator) || exists(&name) {
+            return;
+        }
+
+        // A tag stands before the name, and all else after it.
+        let (start, _) = name.split_once(".service.").unwrap_or((&name, ""));
+        let parts = start.rsplit(is_separator).map(|part| part.trim_start_matches('_'));
+        if let Some(meant) =
+            parts.filter(|part| !part.is_empty()).take(NAME_PARTS_MAX).find(|part| exists(part))
+        {
+            self.doubts.add(Doubt::ServiceName { meant: meant.to_owned(), name });
+        }
     }
 
     /// A missing key is an error, because filters would turn an undefined value into an empty text.

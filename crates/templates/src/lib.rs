@@ -22,6 +22,7 @@ mod objects;
 pub mod outages;
 mod paths;
 mod pending;
+mod probes;
 pub mod query;
 pub mod reporter;
 mod snapshot;
@@ -278,7 +279,11 @@ impl Template {
     /// error or exceeds its limits.
     pub async fn render(&self, cluster: &impl Cluster) -> Result<String, TemplateError> {
         // Read before the first `await`, so that it is the catalog that the caller has just examined.
-        let snapshot = cluster.snapshot();
+        self.render_from(cluster.snapshot(), cluster).await
+    }
+
+    /// The cluster only gives the round-trip times.
+    async fn render_from(&self, snapshot: Snapshot, cluster: &impl Cluster) -> Result<String, TemplateError> {
         let source = self.source.clone()?;
         if let Some(reason) = snapshot.failure {
             return Err(TemplateError::Render(reason));
@@ -369,14 +374,12 @@ impl Template {
         }
     }
 
-    /// Renders the template, checks the result and replaces the file. Does not run the `then` command.
-    async fn write(&self, cluster: &impl Cluster) -> Outcome {
-        cluster.settled().await;
-        // A missing file is created before the join, because its program may need it to start.
-        if self.awaits_join(cluster) && self.with_target(|to| Ok(to.exists())).await? {
-            return Err(TemplateError::AwaitsJoin);
-        }
-        let text = self.render(cluster).await?;
+    async fn has_file(&self) -> Result<bool, TemplateError> {
+        self.with_target(|to| Ok(to.exists())).await
+    }
+
+    /// Checks a result, and replaces the file with it. Does not run the `then` command.
+    async fn write(&self, text: String) -> Outcome {
         let TemplateSettings { check, timeout, then, .. } = &self.settings;
         let has_check = !check.is_empty();
         let written = self.with_target(move |to| Candidate::write(to, text.into_bytes(), has_check)).await?;

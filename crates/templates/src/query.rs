@@ -93,21 +93,6 @@ pub struct Answer {
 /// Asks an agent, and blocks until it has answered.
 pub(crate) type Asker = Arc<dyn Fn(Question) -> Result<Answer, String> + Send + Sync>;
 
-impl Query {
-    /// The memory that it takes, in bytes.
-    pub(crate) fn size(&self) -> usize {
-        let texts = match self {
-            Self::Members => 0,
-            Self::Value { key: text } | Self::Values { prefix: text } => text.len(),
-            Self::Instances { name, tag, member_tags, .. } => {
-                let pairs = member_tags.iter().flat_map(|(key, value)| [key, value]);
-                pairs.chain(name).chain(tag).map(|text| size_of::<String>() + text.len()).sum()
-            }
-        };
-        size_of::<Self>() + texts
-    }
-}
-
 impl MemberRow {
     pub(crate) fn of(node: &Node) -> Self {
         Self { entry: Entry::of_node(node), outage: node.outage.as_deref().cloned() }

@@ -45,6 +45,8 @@ pub struct Snapshot {
 enum Values {
     /// Each key is read when the template uses it.
     Node(Serf),
+    /// All values of the node at one time, sorted by key.
+    Listed(Result<Arc<[SharedValue]>, String>),
     /// The node could read only its data directory, whose values may be outdated.
     Unconfirmed(Unconfirmed),
     Copy(Arc<SharedState>),
@@ -178,6 +180,14 @@ impl Snapshot {
         Self { rendering: Some(Arc::new(Rendering::begin(usage, &self.catalog))), ..self }
     }
 
+    /// Makes all later reads see the values of this moment. The list shares their bytes with the node.
+    pub(crate) fn freeze_values(&mut self) {
+        if let Values::Node(serf) = &self.values {
+            let listed = serf.values().list("");
+            self.values = Values::Listed(listed.map(Arc::from).map_err(|error| error.to_string()));
+        }
+    }
+
     fn record(&self, query: &Query) {
         if let Some(rendering) = &self.rendering {
             rendering.record(query);
@@ -187,7 +197,7 @@ impl Snapshot {
     /// Whether the agent has stopped waiting for its cluster, and serves the values that it has.
     pub(crate) fn has_stale_values(&self) -> bool {
         match &self.values {
-            Values::Node(_) => self.catalog.is_partial(),
+            Values::Node(_) | Values::Listed(_) => self.catalog.is_partial(),
             Values::Copy(state) => state.is_possibly_stale && state.values.is_ok(),
             Values::Unconfirmed(_) => false,
         }
@@ -301,6 +311,9 @@ impl Values {
                 let value = serf.values().get(key).map_err(|error| error.to_string())?;
                 Ok(value.as_ref().map(text_of))
             }
+            Self::Listed(all) => {
+                Ok(from_key(all.as_ref()?, key).first().filter(|it| it.key == key).map(text_of))
+            }
             Self::Unconfirmed(wait) => Err(wait.to_string()),
             Self::Copy(state) => Ok(state.values.as_ref().map_err(String::clone)?.get(key).cloned()),
         }
@@ -312,6 +325,11 @@ impl Values {
                 let values = serf.values().list(prefix).map_err(|error| error.to_string())?;
                 Ok(values.iter().map(|value| (value.key.clone(), text_of(value))).collect_tree())
             }
+            Self::Listed(all) => {
+                let values =
+                    from_key(all.as_ref()?, prefix).iter().take_while(|it| it.key.starts_with(prefix));
+                Ok(values.map(|value| (value.key.clone(), text_of(value))).collect_tree())
+            }
             Self::Unconfirmed(wait) => Err(wait.to_string()),
             Self::Copy(state) => {
                 let all = state.values.as_ref().map_err(String::clone)?;
@@ -320,6 +338,11 @@ impl Values {
             }
         }
     }
+}
+
+/// The values from this key on.
+fn from_key<'a>(sorted: &'a [SharedValue], key: &str) -> &'a [SharedValue] {
+    &sorted[sorted.partition_point(|value| value.key.as_str() < key)..]
 }
 
 fn read_pages(ask: &Asker, query: &Query, send: &mut dyn FnMut(Row)) -> Result<(), String> {

@@ -1,4 +1,4 @@
-//! Finds mistakes without a cluster, by rendering a template for a made-up one in which each query has one result.
+//! Finds mistakes without a cluster, by rendering a template for a made-up one in which each query has a result.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -27,17 +27,16 @@ pub(crate) fn input() -> Input {
     }
 }
 
-pub(crate) fn answer(query: &Query) -> Row {
+/// Lists have two items, because some mistakes only show between two rounds of a loop.
+pub(crate) fn answer(query: &Query) -> Vec<Row> {
     match query {
-        Query::Members => Row::Member(member()),
-        Query::Instances { .. } => Row::Instance(Box::new(InstanceRow {
-            member: member(),
-            service: Service::new(SAMPLE, 1),
-            status: "passing".into(),
-            is_available: true,
-        })),
-        Query::Value { key } => Row::Value(key.clone(), Some(SAMPLE.into())),
-        Query::Values { prefix } => Row::Value(format!("{prefix}{SAMPLE}"), Some(SAMPLE.into())),
+        Query::Members => vec![Row::Member(member()), Row::Member(member())],
+        Query::Instances { .. } => vec![instance(), instance()],
+        Query::Value { key } => vec![Row::Value(key.clone(), Some(SAMPLE.into()))],
+        Query::Values { prefix } => {
+            let value = |count| Row::Value(prefix.clone() + &SAMPLE.repeat(count), Some(SAMPLE.into()));
+            vec![value(1), value(2)]
+        }
     }
 }
 
@@ -48,8 +47,19 @@ pub(crate) fn holds_in_any_cluster(doubt: &Doubt) -> bool {
             !name.contains(SAMPLE)
         }
         Doubt::Argument { kind, .. } => *kind != "none",
-        Doubt::MemberTag { .. } => false,
+        Doubt::MemberTag { .. } | Doubt::ServiceName { .. } => false,
+        Doubt::LostLineBreak { .. } | Doubt::TextAsNumber { .. } => true,
     }
+}
+
+fn instance() -> Row {
+    let service = Service::new(SAMPLE, 1);
+    Row::Instance(Box::new(InstanceRow {
+        member: member(),
+        service,
+        status: "passing".into(),
+        is_available: true,
+    }))
 }
 
 fn member() -> MemberRow {

@@ -1,6 +1,7 @@
 //! The template language, and each way in which a good file could be lost.
 
 mod services;
+mod warnings;
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
@@ -321,7 +322,11 @@ async fn restart_during_an_update_does_not_remove_members() {
 
 /// Reports a change every 300 ms of virtual time. Returns the time of each update in ms, and whether it is logged.
 async fn updates(settings: Value, changes: usize) -> Vec<(u128, bool)> {
-    let (fixture, cluster, start) = (Fixture::new(NAMES, settings), cluster(), Instant::now());
+    updates_of(Fixture::new(NAMES, settings), changes).await
+}
+
+async fn updates_of(fixture: Fixture, changes: usize) -> Vec<(u128, bool)> {
+    let (cluster, start) = (cluster(), Instant::now());
     let ((changed, receiver), mut updates) = (watch::channel(()), Vec::new());
     let change = async move {
         for _ in 0..changes {
@@ -344,6 +349,45 @@ async fn ten_changes_cause_one_update_unless_wait_max_expires() {
 #[tokio::test(start_paused = true)]
 async fn failed_update_is_repeated_with_growing_pauses_and_logged_once() {
     assert_eq!(updates(json!({"needs": {"*": 9}}), 0).await, [(500, true), (2000, false), (4500, false)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn missing_file_waits_neither_for_a_long_wait_nor_for_the_end_of_changes() {
+    let missing = |settings| {
+        let fixture = Fixture::new(NAMES, settings);
+        fs::remove_file(fixture.path("out")).expect("removed");
+        fixture
+    };
+
+    assert_eq!(updates(json!({"wait": "20s"}), 0).await, []);
+    assert_eq!(updates_of(missing(json!({"wait": "20s"})), 3).await, [(500, true)]);
+    assert_eq!(updates_of(missing(json!({})), 10).await, [(500, true), (3500, false)]);
+
+    let not_yet = missing(json!({"wait": "20s", "needs": {"*": 9}}));
+    assert_eq!(updates_of(not_yet, 0).await, [(500, true), (2000, false), (4500, false)]);
+}
+
+/// Each look at this cluster finds one more member.
+struct Growing(watch::Sender<Vec<String>>);
+
+impl Cluster for Growing {
+    fn catalog(&self) -> Arc<Catalog> {
+        self.0.send_modify(|lines| lines.push(format!("m{} 10.0.0.1 alive role=web", lines.len())));
+        catalog(&self.0.borrow())
+    }
+
+    async fn round_trips(&self) -> Result<RoundTrips, String> {
+        Ok(RoundTrips::new())
+    }
+}
+
+#[tokio::test]
+async fn files_of_a_group_come_from_one_state() {
+    let mut fixture = Fixture::new(NAMES, json!({"then": "cmp DIR/out DIR/second"}));
+    fixture.group.push(fixture.group[0].clone());
+    fixture.group[1].settings.to = fixture.path("second").display().to_string();
+
+    assert_eq!(update(&fixture.group, &Growing(watch::Sender::default())).await, [Ok(true), Ok(true)]);
 }
 
 /// Four members. The value of the channel has the unreachable ones, and the number of changes.

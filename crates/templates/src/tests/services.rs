@@ -19,13 +19,13 @@ use crate::{Cluster, SharedState, Snapshot, TemplateError, list_announcements};
 const UNREACHABLE: &[&str] = &["d 1 silent"];
 
 /// A cluster as `serf render` receives it.
-struct Shop {
+pub(super) struct Shop {
     catalog: Arc<catalog::Catalog>,
     state: SharedState,
 }
 
 impl Shop {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let members = [
             "a 10.0.0.1 alive dc=east | api 9000 failing | web 80 tag=v2 team=shop",
             "b fd00::2 alive | api 9000 | Web 80 weight=5",

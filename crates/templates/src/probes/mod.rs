@@ -1,0 +1,39 @@
+//! Finds mistakes that the engine can't report. Each probe renders an altered copy of the template for the same cluster,
+//! so it only finds what really happens, and it can't change the real output.
+
+mod comparisons;
+mod line_breaks;
+
+use minijinja::{Environment, Error, Value};
+
+use crate::doubts::Doubt;
+use crate::limits::LimitedOutput;
+
+/// The limit of steps for each probe, which takes some tens of milliseconds. Mistakes usually show in a loop's first rounds.
+const STEPS: u64 = 1_000_000;
+
+pub(crate) fn run(mut engine: Environment<'_>, text: &str, context: &Value) -> Vec<Doubt> {
+    engine.set_fuel(Some(engine.fuel().map_or(STEPS, |steps| steps.min(STEPS))));
+    let mut doubts = Vec::new();
+
+    if let Some(marked) = line_breaks::mark(text) {
+        let (output, _) = render(&engine, &marked, context);
+        doubts.extend(line_breaks::joined_lines(&output).map(|line| Doubt::LostLineBreak { line }));
+    }
+
+    if let Some(rewritten) = comparisons::as_tests(text) {
+        comparisons::guard_tests(&mut engine);
+        let (_, error) = render(&engine, &rewritten, context);
+        doubts
+            .extend(error.and_then(|it| comparisons::line_of(&it)).map(|line| Doubt::TextAsNumber { line }));
+    }
+    doubts
+}
+
+/// The output up to the error, if there is one.
+fn render(engine: &Environment<'_>, text: &str, context: &Value) -> (String, Option<Error>) {
+    let mut output = LimitedOutput::default();
+    let template = engine.template_from_str(text);
+    let error = template.and_then(|it| it.render_captured_to(context.clone(), &mut output).map(drop)).err();
+    (String::from_utf8_lossy(&output.bytes).into_owned(), error)
+}

@@ -1,0 +1,121 @@
+//! Templates that render, but probably not as their author meant. Each mistake has its innocent look-alikes.
+
+use serde_json::json;
+
+use super::Fixture;
+use super::services::Shop;
+use crate::trial_warning;
+
+/// The output, and the warning without the path.
+async fn render(text: &str) -> (String, Option<String>) {
+    let template = &Fixture::new(text, json!({})).group[0];
+    let output = template.render(&Shop::new()).await.expect(text);
+    (output, template.warning().map(|warning| warning.split_once(": ").expect("a path").1.to_owned()))
+}
+
+#[tokio::test]
+async fn lost_line_break_gets_a_warning_and_the_same_output() {
+    for line in [
+        "{{ s.id }}{% if 'v2' in s.tags %} new{% endif %}\n",
+        "{{ s.id }}{% if 'v2' in s.tags %} new{% endif %}\r\n",
+        "{{ s.id }}{{ ' new' if 'v2' in s.tags else '' }}{# a comment #}\n",
+        "{% if 'v2' in s.tags %}web new{% else %}{{ s.id }}{% endif %}\n",
+    ] {
+        let (output, warning) =
+            render(&format!("{{% for s in services('web')[:2] %}}\n{line}{{% endfor %}}\n")).await;
+
+        assert_eq!(output, "web newWeb", "{line}");
+        let warning = warning.expect(line);
+        assert!(warning.starts_with("line 2 loses its line break") && warning.contains("+%}"), "{warning}");
+    }
+}
+
+#[tokio::test]
+async fn dropped_line_break_that_joins_no_text_gets_no_warning() {
+    for text in [
+        "{% for s in services('web') %}\n  {% if s.port %} {# a comment #}\n{{ s.id }}\n{% endif %}\n{% endfor %}\n",
+        "{% for s in services('web') %}{{ s.id }} {% endfor %}\n",
+        "{% for s in services('web') %}{{ s.id }} {% endfor %}\n\nend\n",
+        "a{% if true %}b{% endif +%}\nc {# kept +#}\nd\n",
+        "a{% if true %}b{% endif -%}\nc{% if true %}d{% endif %}\n  {{- 'e' }}\n",
+        "{% set x %}a{% endset %}\n{% macro m() %}b{% endmacro %}\n{{ x }}{{ m() }}\n",
+        "{% if false %}a{% endif %}\nb\n",
+        "{% raw %}\na {% b %}\nc\n{% endraw %}\n",
+        "width: {100%}\nb\n",
+        "{{ 'a\\n' | multiline }}{% if true %}{% endif %}\nb\n",
+    ] {
+        assert_eq!(render(text).await.1, None, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn text_that_is_compared_with_a_number_gets_a_warning_and_the_same_output() {
+    let start = "{% set c = members(port='*')[0] %}{% set limit = 9000 %}\n";
+    for (text, wanted) in [
+        ("{{ c.tags.port > 9000 }}", "True"),
+        ("{{- 9000<c.tags.port -}}", "True"),
+        ("{{ c.tags['port'] | trim >= limit + 1 and true }}", "True"),
+        ("{{ c.tags.port == 8080 }}", "False"),
+        ("{{ services('web')[0].port != '80' }}", "True"),
+        ("{{ c.tags.port not in [80, 8080] }}", "True"),
+        ("{{ 1 < c.tags.port < 9 }}", "False"),
+        ("{{ {'a': {'b': kv('flags/dark') > 1}}.a.b }}", "True"),
+        ("{% if false %}{% elif not (c.tags.port <= 9000) %}x{% endif %}", "x"),
+        ("{% for m in [c] if m.tags.port > limit %}x{% endfor %}", "x"),
+        ("{{ [c] | selectattr('tags.port', '>', 9000) | list | length }}", "1"),
+        ("{{ c.tags.port is gt 9000 }}", "True"),
+        ("{% macro big(n) %}{{ n > 9000 }}{% endmacro %}{{ big(c.tags.port) }}", "True"),
+    ] {
+        let (output, warning) = render(&format!("{start}{text}")).await;
+
+        assert_eq!(output, wanted, "{text}");
+        let warning = warning.expect(text);
+        assert!(
+            warning.starts_with("line 2 compares text with a number") && warning.contains("| int"),
+            "{warning}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn comparison_of_like_with_like_gets_no_warning() {
+    let start = "{% set c = members(port='*')[0] %}";
+    for text in [
+        "{{ c.tags.port | int > 9000 }} {{ 9000 < c.tags.port | float }} {{ c.tags.port | length == 4 }}",
+        "{{ c.tags.port == '8080' }} {{ c.tags.port ~ 1 > '9' }} {{ c.tags.port in ['80', 8080] }}",
+        "{{ services('web')[0].port >= 80 }} {{ 80 == 'none' }} {{ '1' in c.tags.port }} {{ 1 in [] }}",
+        "{{ 'c.tags.port > 1' }} c.tags.port > 1 {# {{ c.tags.port > 1 }} #} {{ 1 == 1 }}",
+        "{{ c.tags.port is number and c.tags.port > 1 }}",
+        "{% raw %}{{ c.tags.port > 1 }}{% endraw %}",
+    ] {
+        assert_eq!(render(&format!("{start}{text}")).await.1, None, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn name_in_the_syntax_of_another_tool_gets_a_warning_if_its_service_exists() {
+    let names =
+        "v2.web web.service.serf v2.web.service.consul _web._tcp.service.serf web@dc1 web|passing web~_agent";
+    for name in names.split(' ').chain(["Web:80", "web.default.svc.cluster.local", "web "]) {
+        let (output, warning) = render(&format!("a\n{{{{ all_services('{name}') | length }}}}")).await;
+
+        assert_eq!(output, "a\n0");
+        let warning = warning.expect(name).to_lowercase();
+        assert!(warning.starts_with("line 2") && warning.contains(r#"services("web", tag="#), "{warning}");
+    }
+
+    for arguments in ["'v2.shop'", "'web-2'", "'web', tag='none'", "'shop'"] {
+        assert_eq!(render(&format!("{{{{ services({arguments}) | length }}}}")).await, ("0".into(), None));
+    }
+}
+
+#[test]
+fn trial_finds_lost_line_breaks_and_compared_values_without_a_cluster() {
+    let warning = |text| trial_warning(&Fixture::new(text, json!({})).group[0]).unwrap_or_default();
+
+    assert!(
+        warning("{% for s in services('web') %}\n{{ s.id }}{# x #}\n{% endfor %}\n").contains("line 2 loses")
+    );
+    assert!(warning("{{ kv('max') > 100 }}").contains("line 1 compares"));
+    assert_eq!(warning("{{ kv('max') | int > 100 }} {{ services('v2.web') | length }}"), "");
+}
