@@ -32,6 +32,7 @@ pub mod history;
 pub mod instance;
 pub mod local;
 pub mod locality;
+pub mod loopback;
 pub mod maintenance;
 pub mod names;
 pub mod node;

@@ -102,9 +102,9 @@ def expired_certificate(victim):
 
 @warning("certificate-expiring")
 def expiring_certificate(victim):
-    victim.issue(days=3)
+    victim.issue(days=1, when="22 hours ago")
     yield
-    victim.issue()
+    victim.issue(days=1)
 
 
 @fault("certificate-invalid")

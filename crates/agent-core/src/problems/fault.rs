@@ -62,7 +62,10 @@ impl Fault {
         problem.node = lossy(node);
         problem.address = address.to_string();
         problem.severity = self.severity();
-        if let Self::ServiceGone { service, .. } | Self::ServiceLost { service, .. } = self {
+        if let Self::ServiceGone { service, .. }
+        | Self::ServiceLost { service, .. }
+        | Self::LoopbackService { service, .. } = self
+        {
             problem.service = Some(service.clone());
         }
         problem
@@ -92,6 +95,7 @@ impl Fault {
             | Self::HandlerStuck { .. }
             | Self::MetricsUnsent { .. }
             | Self::ContainerLabels { .. }
+            | Self::LoopbackService { .. }
             | Self::InvalidTag { .. } => Severity::Warning,
             _ => Severity::Error,
         }
@@ -308,6 +312,9 @@ faults! {
     DrainNotRestored { error: String }: "drain-not-restored", "It was drained, but has restarted without its drain: {error}.",
         "Shorten its tags and drain it again, or run `serf drain off` on that machine.";
     InvalidTag { text: String }: "invalid-tag", "Its {text}.", "Change the tag in its configuration, or with `serf tags` there.";
+    LoopbackService { service: String, address: String }: "loopback-service",
+        "It announces the service {service} at {address}, so clients on other machines connect to themselves.",
+        "Make the service listen on the network, and remove its 'address' or set one that other machines can reach.";
     JoinFailing { error: String }: "join-failing", "It is alone, and cannot join its cluster: {error}.",
         "Run `serf doctor`, which probes the join addresses, or `serf doctor ADDRESS`.";
     MulticastFailing { error: String }: "mdns-failing", "It cannot search for members with multicast DNS: {error}.",

@@ -14,6 +14,8 @@ use tokio::time::sleep;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Automatic renewals usually come 30 days before the expiry, so by now they have failed.
 const NOTICE_SECONDS: u64 = 14 * 24 * 3600;
+/// A short-lived certificate is usually renewed when a third of its lifetime is left, so it gets a notice of a fifth.
+const NOTICE_DIVISOR: u64 = 5;
 
 /// It has no task while the agent serves no TLS.
 pub(crate) struct CertificateWatch {
@@ -98,6 +100,7 @@ fn fault_of(&Certificate { ref path, not_before, not_after, .. }: &Certificate) 
     } else if now < not_before {
         Some(Fault::CertificateEarly { file, date: date(not_before) })
     } else {
-        (not_after - now < NOTICE_SECONDS).then(|| Fault::CertificateExpiring { file, date: date(not_after) })
+        let notice = NOTICE_SECONDS.min((not_after - not_before) / NOTICE_DIVISOR);
+        (not_after - now < notice).then(|| Fault::CertificateExpiring { file, date: date(not_after) })
     }
 }

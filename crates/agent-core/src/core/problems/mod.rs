@@ -11,6 +11,7 @@ use serfdom::{Name, Status};
 use serfdom_client::remote::problems::Problem;
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::local::actions::Omission;
+use serfdom_discovery::loopback::loopback_services;
 use serfdom_discovery::shell::shell_argument;
 use serfdom_support::confirmation::unlisted_absent;
 use serfdom_support::task::unblock;
@@ -82,6 +83,9 @@ impl Core {
                 let word = shell_argument(&service, "NAME").to_owned();
                 problems.push(self.problem_of(&member, &Fault::ServiceLost { service, word }));
             }
+        }
+        for (service, (node, address)) in loopback_services(catalog) {
+            problems.push(self.problem_of(&node.id, &Fault::LoopbackService { service, address }));
         }
         problems
     }
