@@ -1,24 +1,28 @@
 //! Looks up host names, with the same search domains for every C library.
 //!
 //! glibc and Go try a name with each search domain until one has an address. musl skips the domains for a name with
-//! `ndots` dots, stops at a domain that has the name without an address, and derives no domain from the host name.
+//! `ndots` dots, and derives no domain from the host name. It also stops at a domain that has the name without an
+//! address, or whose server fails. An agent's own DNS server does that until the agent has joined.
 
-use std::net::{SocketAddr, ToSocketAddrs};
-use std::{env, fs, io};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
+use std::{env, fs, io, thread};
+
+/// How long musl searches alone. It waits 5 s for a server that fails, and a lookup has no time for two such waits.
+const HEAD_START: Duration = Duration::from_millis(500);
 
 /// The addresses of a host, in the order of the system's resolver. The call blocks, possibly for seconds.
 ///
 /// # Errors
 /// The resolver does not find the host, or fails.
 pub fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let ask = |name: &str| (name, port).to_socket_addrs().map(Iterator::collect);
-    let found = ask(host);
-    if found.is_ok() || !cfg!(target_env = "musl") {
-        return found;
+    let ask = move |name: &str| (name, port).to_socket_addrs().map(Iterator::collect);
+    if !cfg!(target_env = "musl") || host.ends_with('.') || host.parse::<IpAddr>().is_ok() {
+        return ask(host);
     }
 
-    let domains = system_search_domains(&read("/etc/resolv.conf"));
-    search(host, &domains, ask).map_or(found, Ok)
+    search(host, &system_search_domains(&read("/etc/resolv.conf")), HEAD_START, ask)
 }
 
 /// The search domains of this machine, separated by spaces. The argument is the content of `/etc/resolv.conf`.
@@ -40,24 +44,37 @@ fn search_domains<'a>(resolv_conf: &'a str, host_name: &'a str) -> &'a str {
     }
 }
 
-/// Asks for a name in each domain, and then for the name alone. A final dot keeps the C library from searching.
-fn search<T>(host: &str, domains: &str, mut ask: impl FnMut(&str) -> io::Result<T>) -> Option<T> {
+/// Leaves the name to the C library first. If that fails or is slow, it also asks for the name in each domain, and for
+/// the name alone. The first of them that has an address wins.
+fn search<T: Send + 'static>(
+    host: &str,
+    domains: &str,
+    head_start: Duration,
+    ask: impl Fn(&str) -> io::Result<T> + Clone + Send + 'static,
+) -> io::Result<T> {
+    // A final dot keeps the C library from searching.
     let domains = domains.split_whitespace().map(|domain| domain.trim_matches('.'));
     let mut names: Vec<_> = domains.filter(|it| !it.is_empty()).map(|it| format!("{host}.{it}.")).collect();
-    if names.is_empty() || host.ends_with('.') {
-        return None;
+    if names.is_empty() {
+        return ask(host);
     }
     names.push(format!("{host}."));
 
-    for name in names {
-        match ask(&name) {
-            Ok(found) => return Some(found),
-            // No server answers, so each further name would take another timeout.
-            Err(error) if error.to_string().ends_with("Try again") => return None,
-            Err(_) => {}
-        }
+    let begin = |name: String| -> io::Result<Receiver<io::Result<T>>> {
+        let ((sender, receiver), ask) = (channel(), ask.clone());
+        thread::Builder::new().spawn(move || _ = sender.send(ask(&name)))?;
+        Ok(receiver)
+    };
+
+    let first = begin(host.to_owned())?;
+    let early = first.recv_timeout(head_start);
+    if let Ok(Ok(found)) = early {
+        return Ok(found);
     }
-    None
+
+    let others = names.into_iter().map(begin).collect::<io::Result<Vec<_>>>()?;
+    let result = early.or_else(|_| first.recv()).map_err(io::Error::other)?;
+    result.or_else(|error| others.iter().find_map(|other| other.recv().ok()?.ok()).ok_or(error))
 }
 
 #[cfg(test)]
@@ -75,23 +92,29 @@ mod tests {
         }
     }
 
+    /// Finds `seed` in the domains that end with `good`, and `local` without a domain.
+    fn ask(name: &str) -> io::Result<String> {
+        match name {
+            _ if name == "local" || name.ends_with("good.") => Ok(name.to_owned()),
+            _ if name.ends_with("failing.") => Err(io::Error::other("Try again")),
+            _ => Err(io::Error::other(format!("no {name}"))),
+        }
+    }
+
     #[test]
-    fn search_ends_at_an_address_or_a_timeout() {
-        for (host, domains, asked, is_found) in [
-            ("seed.dc1", "a good. c", &["seed.dc1.a.", "seed.dc1.good."][..], true),
-            ("seed.dc1", "a .", &["seed.dc1.a.", "seed.dc1."], false),
-            ("seed.dc1", "silent good", &["seed.dc1.silent."], false),
-            ("seed.dc1.", "good", &[], false),
-            ("seed.dc1", "", &[], false),
+    fn first_domain_with_an_address_wins_also_after_a_failing_one() {
+        for (host, domains, wanted) in [
+            ("seed.dc1", "a good. also.good", "seed.dc1.good."),
+            ("seed", "failing good", "seed.good."),
+            ("seed.good", "failing", "seed.good."),
+            ("local", "good", "local"),
+            ("seed", "a . failing", "no seed"),
+            ("seed", "", "no seed"),
         ] {
-            let mut names = Vec::new();
-            let found = search(host, domains, |name| {
-                names.push(name.to_owned());
-                let reason = if name.ends_with("silent.") { "Try again" } else { "Name does not resolve" };
-                if name.ends_with("good.") { Ok(()) } else { Err(io::Error::other(reason)) }
-            });
-            assert_eq!(found.is_some(), is_found, "{host} in {domains}");
-            assert_eq!(names, asked);
+            for head_start in [Duration::ZERO, Duration::MAX] {
+                let found = search(host, domains, head_start, ask).unwrap_or_else(|error| error.to_string());
+                assert_eq!(found, wanted, "{host} in {domains}");
+            }
         }
     }
 }
