@@ -102,18 +102,19 @@ impl Doubt {
                 format!("the argument '{}' is {kind}, so nothing matches it (pass one text)", shown(name))
             }
             Self::ServiceName { name, meant } => format!(
-                "{} asks for the service '{}', but only '{meant}' exists (pass the name alone, and select with \
-                 arguments, as in services(\"{meant}\", tag=\"TAG\", site=\"SITE\"))",
+                "{} asks for the service '{}', which doesn't exist, but '{meant}' does (pass one name alone, and \
+                 select with arguments, as in services(\"{meant}\", tag=\"TAG\", site=\"SITE\"))",
                 place_of(name, source),
                 shown(name)
             ),
             Self::LostLineBreak { line } => format!(
                 "line {line} loses its line break, because it ends with a tag (end the tag with +%}} or +#}} to keep \
-                 the break, or with -%}} or -#}} if you mean to join the lines)"
+                 the break; if you mean to join the lines, write them as one)"
             ),
             Self::TextAsNumber { line } => format!(
                 "line {line} compares text with a number, which gives the same result for any text (tags, metadata \
-                 and values are text, so convert them, as in s.meta.version | int >= 2)"
+                 and values are text, so convert them, as in s.meta.version | int >= 2, and write numbers without \
+                 quotes)"
             ),
         }
     }

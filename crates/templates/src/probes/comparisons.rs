@@ -37,7 +37,7 @@ pub(super) fn as_tests(text: &str) -> Option<String> {
     }
     rewritten.push_str(rest);
 
-    let has_tests = [" is ", "select", "reject"].iter().any(|word| rewritten.contains(word));
+    let has_tests = [" is ", "select", "reject", "min", "max"].iter().any(|word| rewritten.contains(word));
     has_tests.then_some(rewritten)
 }
 
@@ -95,7 +95,7 @@ fn test_for(operator: &str) -> Option<&'static str> {
     })
 }
 
-/// Replaces the tests that compare.
+/// Replaces the tests and filters that compare.
 pub(super) fn guard_tests(engine: &mut Environment<'_>) {
     type Relation = fn(&Value, &Value) -> bool;
     let relations: [(&str, Relation, Relation); 6] = [
@@ -115,6 +115,14 @@ pub(super) fn guard_tests(engine: &mut Environment<'_>) {
         }
     }
     engine.add_test("in", is_in);
+    engine.add_filter("min", |list: &Value| alike(list).map(|it| it.into_iter().min()));
+    engine.add_filter("max", |list: &Value| alike(list).map(|it| it.into_iter().max()));
+}
+
+/// The items of a list, unless it has both texts and numbers.
+fn alike(list: &Value) -> Result<Vec<Value>, Error> {
+    let items: Vec<Value> = list.try_iter()?.collect();
+    if items.windows(2).any(|pair| is_mixed(&pair[0], &pair[1])) { Err(finding()) } else { Ok(items) }
 }
 
 /// A list with both texts and numbers shows that its author has thought of both.

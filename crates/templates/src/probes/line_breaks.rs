@@ -26,10 +26,10 @@ pub(super) fn mark(text: &str) -> Option<String> {
         let joins =
             |next: &str| ["{%-", "{{-", "{#-"].iter().any(|start| next.trim_start().starts_with(start));
 
-        if ends_with_tag
-            && lines.peek().is_some_and(|(next, _)| !joins(next))
-            && !silent_tags.replace_all(line, "").trim().is_empty()
-        {
+        // A tag that opens with `-`, as is usual in Go's templates, has already removed the break before its line.
+        let follows_text = joins(line) || !silent_tags.replace_all(line, "").trim().is_empty();
+
+        if ends_with_tag && follows_text && lines.peek().is_some_and(|(next, _)| !joins(next)) {
             let _ = write!(marked, "{MARK_START}{number}{MARK_END}");
         }
     }

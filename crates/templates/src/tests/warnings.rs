@@ -31,6 +31,15 @@ async fn lost_line_break_gets_a_warning_and_the_same_output() {
 }
 
 #[tokio::test]
+async fn tags_in_the_style_of_go_templates_get_that_warning_until_they_keep_their_breaks() {
+    let (output, warning) = render("a\n{%- if true %}\nb\n{%- endif %}\nc\n").await;
+    assert_eq!(output, "abc\n");
+    assert!(warning.expect("a warning").starts_with("line 2 loses its line break"));
+
+    assert_eq!(render("a\n{%- if true +%}\nb\n{%- endif +%}\nc\n").await, ("a\nb\nc\n".into(), None));
+}
+
+#[tokio::test]
 async fn dropped_line_break_that_joins_no_text_gets_no_warning() {
     for text in [
         "{% for s in services('web') %}\n  {% if s.port %} {# a comment #}\n{{ s.id }}\n{% endif %}\n{% endfor %}\n",
@@ -64,6 +73,7 @@ async fn text_that_is_compared_with_a_number_gets_a_warning_and_the_same_output(
         ("{% for m in [c] if m.tags.port > limit %}x{% endfor %}", "x"),
         ("{{ [c] | selectattr('tags.port', '>', 9000) | list | length }}", "1"),
         ("{{ c.tags.port is gt 9000 }}", "True"),
+        ("{{ [c.tags.port, 9000] | min }}", "9000"),
         ("{% macro big(n) %}{{ n > 9000 }}{% endmacro %}{{ big(c.tags.port) }}", "True"),
     ] {
         let (output, warning) = render(&format!("{start}{text}")).await;
@@ -85,6 +95,7 @@ async fn comparison_of_like_with_like_gets_no_warning() {
         "{{ c.tags.port == '8080' }} {{ c.tags.port ~ 1 > '9' }} {{ c.tags.port in ['80', 8080] }}",
         "{{ services('web')[0].port >= 80 }} {{ 80 == 'none' }} {{ '1' in c.tags.port }} {{ 1 in [] }}",
         "{{ 'c.tags.port > 1' }} c.tags.port > 1 {# {{ c.tags.port > 1 }} #} {{ 1 == 1 }}",
+        "{{ [c.tags.port | int, 9000] | min }} {{ ['a', c.tags.port] | max }}",
         "{{ c.tags.port is number and c.tags.port > 1 }}",
         "{% raw %}{{ c.tags.port > 1 }}{% endraw %}",
     ] {
