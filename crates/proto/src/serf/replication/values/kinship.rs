@@ -12,7 +12,7 @@
 //!
 //! A new node that finds two settled IDs has to choose. It takes the ID of more than two thirds of the
 //! members. If there is none, it takes the ID of the seeds that it has joined, unless a third of the members
-//! or fewer have that one.
+//! or fewer have that one. `meeting.rs` has the decision.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -22,6 +22,7 @@ use crate::serf::extension::{self, Header};
 use crate::serf::members::table::{Record, Table};
 use crate::serf::replication::messages::Digests;
 use crate::serf::replication::store::Store;
+use crate::serf::replication::values::meeting::{Meeting, Rivals, Side};
 use crate::serf::roster::Roster;
 use crate::serf::state::Lineage;
 use crate::swim::{Address, LoggedName, Name, Severity, Topic};
@@ -90,7 +91,12 @@ impl Kinship {
     /// Whether this node's ID is settled, and the foreign peers are at least as many as the members of its
     /// own cluster.
     pub(super) fn is_apart(&self) -> bool {
-        self.lineage.is_settled && self.foreign.len() > self.kin.len()
+        self.rivals() >= Rivals::Half
+    }
+
+    /// Whether this node can't tell which cluster is its own. It must not begin a further one.
+    pub(crate) fn is_undecided(&self) -> bool {
+        !self.lineage.is_settled && !self.foreign.is_empty()
     }
 
     /// The other members that exchange values with this node, beginning at a random one.
@@ -113,8 +119,8 @@ impl Kinship {
 
     fn announce(&self, cx: &mut Context) {
         let Lineage { cluster, floor, is_settled, .. } = self.lineage;
-        let is_outnumbered = is_settled && self.foreign.len() >= 2 * (self.kin.len() + 1);
-        let is_contested = self.is_contested();
+        let is_outnumbered = self.rivals() == Rivals::TwoThirds;
+        let is_contested = self.rivals() >= Rivals::Third;
         let is_shared = self.is_shared();
         cx.values_header = Header {
             cluster,
@@ -137,9 +143,15 @@ impl Kinship {
         self.announce(cx);
     }
 
-    /// Whether this node's ID is settled, and a third of the members or more have another one.
-    fn is_contested(&self) -> bool {
-        self.lineage.is_settled && 2 * self.foreign.len() > self.kin.len()
+    fn rivals(&self) -> Rivals {
+        let (foreign, own) = (self.foreign.len(), self.kin.len() + 1);
+        match foreign {
+            _ if !self.lineage.is_settled => Rivals::Few,
+            _ if foreign >= 2 * own => Rivals::TwoThirds,
+            _ if foreign >= own => Rivals::Half,
+            _ if 2 * foreign >= own => Rivals::Third,
+            _ => Rivals::Few,
+        }
     }
 
     /// Records the members that this node has joined.
@@ -175,33 +187,20 @@ impl Kinship {
 
     /// Compares the ID in a message about values, and takes it over if it wins. Returns whether to exchange values.
     pub(super) fn meet(&mut self, cx: &mut Context, table: &Table, header: &Header<'_>) -> bool {
-        let own = self.lineage;
-        if header.cluster != own.cluster || own.cluster == 0 {
-            let is_seed = || self.seeds.iter().any(|seed| table.is_member_at(seed, header.from));
-            // The sender may be on the wrong side of two clusters: its ID is that of a third of the members
-            // or fewer, or it lacks a clear majority and the sender isn't one of this node's seeds.
-            let is_in_doubt = header.is_outnumbered || (header.is_contested && !is_seed());
-            // This node may be on the wrong side itself, so it waits until the sender has chosen its side. A
-            // sender without an ID may run version 0.1, which never gets one, so it is only refused if this
-            // node's side has no majority.
-            let is_unsure = if header.cluster == 0 { self.is_apart() } else { self.is_contested() };
-            // A settled ID normally wins against a provisional one. But a single disk from another cluster
-            // must not take over a young cluster that is already running, so the settled side must have
-            // caught up too.
-            let is_capture = match (own.is_settled, header.is_settled) {
-                (true, false) => header.is_shared && !self.is_shared(),
-                (false, true) => self.is_shared() && !header.is_shared,
-                _ => false,
-            };
-            if is_in_doubt || is_unsure || is_capture || (header.is_settled && own.is_settled) {
+        let Lineage { cluster, is_settled, .. } = self.lineage;
+        let own = Side { cluster, is_settled, is_shared: self.is_shared(), rivals: self.rivals() };
+        let is_seed = || self.seeds.iter().any(|seed| table.is_member_at(seed, header.from));
+
+        match Meeting::of(own, side_of(header), is_seed) {
+            Meeting::TwoClusters | Meeting::PeerMayBeWrong | Meeting::OwnMayBeWrong | Meeting::StrayDisk => {
                 return false;
             }
-            let is_lower = header.cluster != 0 && (own.cluster == 0 || header.cluster < own.cluster);
-            if own.is_settled || !(header.is_settled || is_lower) {
-                return true;
+            Meeting::PeerFollows => return true,
+            Meeting::PeerLeads => {
+                self.lineage.cluster = header.cluster;
+                self.announce(cx);
             }
-            self.lineage.cluster = header.cluster;
-            self.announce(cx);
+            Meeting::SameCluster => {}
         }
 
         if header.is_settled && !own.is_settled {
@@ -335,4 +334,13 @@ impl Kinship {
     pub(super) fn follow_size(&mut self, table: &Table) {
         self.lineage.size = u32::try_from(self.count_members(table)).unwrap_or(u32::MAX);
     }
+}
+
+fn side_of(header: &Header<'_>) -> Side {
+    let rivals = match (header.is_outnumbered, header.is_contested) {
+        (true, _) => Rivals::TwoThirds,
+        (false, true) => Rivals::Third,
+        (false, false) => Rivals::Few,
+    };
+    Side { cluster: header.cluster, is_settled: header.is_settled, is_shared: header.is_shared, rivals }
 }

@@ -13,6 +13,7 @@ mod expiry;
 pub(super) mod floor;
 mod handover;
 pub(super) mod kinship;
+mod meeting;
 mod preparations;
 mod retention;
 mod reunion;
