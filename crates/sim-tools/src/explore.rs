@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serfdom_proto::serf::Event;
 use serfdom_sim::parallel::{default_jobs, par_map};
-use serfdom_sim::{Completed, Scenario, TraceEvent, Tracer, Violation, run_admins, run_scenario, run_theft};
+use serfdom_sim::{
+    Completed, Scenario, TraceEvent, Tracer, Violation, run_admins, run_scenario, run_theft, run_year,
+};
 
 /// Run random scenarios and check them against the rules
 #[derive(Debug, Args)]
@@ -30,6 +32,9 @@ pub(crate) struct Explore {
     /// Run only the scenario with admin commands
     #[arg(long)]
     admins: bool,
+    /// Run only the year with invitations, which is too slow to run by default
+    #[arg(long)]
+    year: bool,
     /// Run only the scenario with service discovery
     #[arg(long)]
     discovery: bool,
@@ -68,6 +73,9 @@ pub(crate) struct Replay {
     /// Run the scenario with ordinary faults instead
     #[arg(long, conflicts_with_all = ["keep", "shrink", "theft", "admins", "discovery"])]
     gossip: bool,
+    /// Run the year with invitations instead
+    #[arg(long, conflicts_with_all = ["keep", "shrink", "theft", "admins", "discovery", "gossip"])]
+    year: bool,
 }
 
 /// A scenario that depends only on its seed.
@@ -83,6 +91,7 @@ const THEFT: SeededScenario = SeededScenario {
     run: |seed, tracer| run_theft(seed, false, tracer),
 };
 const ADMINS: SeededScenario = SeededScenario { flag: "admins", subject: "admin commands", run: run_admins };
+const YEAR: SeededScenario = SeededScenario { flag: "year", subject: "a year of absences", run: run_year };
 const DISCOVERY: SeededScenario = SeededScenario {
     flag: "discovery",
     subject: "service discovery",
@@ -108,8 +117,13 @@ impl Explore {
         silence_panics();
 
         let mut is_clean = true;
-        let kinds =
-            [(THEFT, self.theft), (ADMINS, self.admins), (DISCOVERY, self.discovery), (GOSSIP, self.gossip)];
+        let kinds = [
+            (THEFT, self.theft),
+            (ADMINS, self.admins),
+            (YEAR, self.year),
+            (DISCOVERY, self.discovery),
+            (GOSSIP, self.gossip),
+        ];
         let runs_all = !kinds.iter().any(|(_, is_chosen)| *is_chosen);
         if runs_all {
             let scenario = |seed| Scenario::draw(seed, self.nodes);
@@ -120,7 +134,7 @@ impl Explore {
             );
         }
         for (kind, is_chosen) in kinds {
-            if runs_all || is_chosen {
+            if is_chosen || (runs_all && kind.flag != YEAR.flag) {
                 is_clean &= self.search(
                     &format!("seeds with {}", kind.subject),
                     |seed| (kind.run)(seed, None),
@@ -175,6 +189,7 @@ impl Replay {
         let kinds = [
             (&THEFT, self.theft),
             (&ADMINS, self.admins),
+            (&YEAR, self.year),
             (&DISCOVERY, self.discovery),
             (&GOSSIP, self.gossip),
         ];

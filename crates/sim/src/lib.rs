@@ -39,6 +39,7 @@ pub use runner::admins::run_admins;
 pub use runner::catch_panic;
 #[doc(hidden)]
 pub use runner::theft::run_theft;
+pub use runner::year::run_year;
 pub use runner::{Completed, TraceEvent, Tracer, run_scenario};
 pub use scenario::{Action, Scenario};
 #[doc(hidden)]

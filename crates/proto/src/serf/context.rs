@@ -179,6 +179,21 @@ impl Context {
         self.verifier.as_ref().is_some_and(|verifier| verifier.is_enforcing())
     }
 
+    /// Whether this node enforces roles, and has no record of its own one.
+    pub(crate) fn lacks_own_role(&self) -> bool {
+        let own = self
+            .verifier
+            .as_ref()
+            .filter(|it| it.is_enforcing())
+            .map(|it| it.authorize_own(Need::Invitation));
+        matches!(own, Some(Err(TrustError::UnknownRole(_))))
+    }
+
+    /// The stamp up to which a collection may have ended the writes of this key.
+    pub(crate) fn collected_floor(&self, key: &Name) -> u64 {
+        self.verifier.as_ref().map_or(0, |verifier| verifier.records.floor_of(key.as_bytes()))
+    }
+
     /// Checks that peers accept a message of this node. The audit mode only counts an error. `subject` is its kind.
     pub(crate) fn authorize_own(&mut self, subject: &str, need: Need<'_>) -> Result<(), TrustError> {
         let Some(Err(error)) = self.verifier.as_ref().map(|verifier| verifier.authorize_own(need)) else {

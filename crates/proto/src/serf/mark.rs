@@ -33,6 +33,8 @@ const VERSION: u8 = 16;
 const SITE: u8 = 32;
 /// The node has a credential, and keeps records.
 const RECORDS: u8 = 64;
+/// The node reads the records that name collected deletions.
+const COLLECTIONS: u8 = 128;
 /// No version begins with this byte, so earlier releases find none.
 const EMBEDDED: u8 = 0xff;
 
@@ -52,7 +54,7 @@ pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong>
         capabilities |= SITE;
     }
     if config.credential.is_some() {
-        capabilities |= RECORDS;
+        capabilities |= RECORDS | COLLECTIONS;
     }
     if config.accepts_calls {
         capabilities |= CALLS;
@@ -144,6 +146,11 @@ pub(super) fn has_parts(meta: &[u8]) -> bool {
 /// Whether a member with this meta data keeps the records of an admin key.
 pub(super) fn has_records(meta: &[u8]) -> bool {
     has_parts(meta) && has(meta, RECORDS)
+}
+
+/// Whether a member with this meta data would keep the deletions that the others collect.
+pub(super) fn ignores_collections(meta: &[u8]) -> bool {
+    has_records(meta) && !has(meta, COLLECTIONS)
 }
 
 impl<I, A> Member<I, A> {

@@ -8,7 +8,7 @@ use core::{fmt, mem};
 
 use crate::swim::command::{CommandId, Event, Outcome};
 use crate::swim::config::Config;
-use crate::swim::identity::Address;
+use crate::swim::identity::{Address, Name};
 use crate::swim::log::{Notice, Severity, Topic, TopicLimiter};
 use crate::swim::machine::{Output, Reason, StreamId};
 use crate::swim::rng::Rng;
@@ -37,6 +37,8 @@ pub(crate) struct Env {
     pub(crate) rng: Rng,
     pub(crate) timers: TimeMap<Timer>,
     pub(crate) stats: Stats,
+    /// A second name for which this node answers pings.
+    pub(crate) alias: Option<Name>,
     slack: Slack,
     config: Config,
     now: Instant,
@@ -59,6 +61,7 @@ impl Env {
             rng,
             timers: TimeMap::default(),
             stats: Stats::default(),
+            alias: None,
             slack: Slack::default(),
             config,
             now,

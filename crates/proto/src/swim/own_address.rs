@@ -16,7 +16,7 @@ const SEEDS_MAX: usize = 8;
 #[derive(Debug, Default)]
 pub(crate) struct OwnAddress {
     listing: Listing,
-    /// Whether a peer has ever sent a ping or an ack to this node's address.
+    /// Whether a peer has sent a ping or an ack to this node's current address.
     is_reached: bool,
     /// The peer of the latest push/pull. Its port is 0 if it has dialled this node.
     contact: Option<Address>,
@@ -62,6 +62,10 @@ impl OwnAddress {
         }
     }
 
+    pub(crate) fn is_reached(&self) -> bool {
+        self.is_reached
+    }
+
     pub(crate) fn record_reached(&mut self) {
         self.is_reached = true;
         self.seeds.clear();
@@ -96,6 +100,7 @@ impl OwnAddress {
     }
 
     pub(crate) fn record_move(&mut self, now: Instant, former: Address, incarnation: u32) {
+        self.is_reached = false;
         self.first_contact = now;
         self.last_move = Some(Move { former, incarnation, announcements_left: ANNOUNCEMENTS });
     }

@@ -8,6 +8,7 @@ mod sites;
 mod state;
 pub(crate) mod theft;
 mod unattended;
+pub(crate) mod year;
 
 use std::collections::BTreeSet;
 use std::fmt;

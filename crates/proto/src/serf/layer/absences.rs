@@ -24,6 +24,10 @@ impl Layer {
         self.roster.absent().map(|(name, _)| name)
     }
 
+    pub(crate) fn expired_members(&self) -> impl Iterator<Item = &Name> {
+        self.roster.expired()
+    }
+
     pub(super) fn record_in_roster(&mut self, change: &MemberChange) {
         let (table, name) = (self.members.table(), &change.identity.name);
         if name == self.cx.name() {

@@ -611,11 +611,16 @@ impl Layer {
     }
 
     /// Handles the end of a push/pull with a member of the snapshot. Returns the next one to contact.
-    pub(crate) fn rejoin_attempt_ended(&mut self, contacted: &[Address]) -> Option<Peer> {
+    pub(crate) fn rejoin_attempt_ended(
+        &mut self,
+        contacted: &[Address],
+        failed: &[(Address, ExchangeError)],
+    ) -> Option<Peer> {
         if !self.recovery.is_rejoining() {
             return None;
         }
         if contacted.is_empty() {
+            self.recovery.rejoin_failed(&mut self.cx, failed);
             return self.recovery.continue_rejoin(&mut self.cx, self.members.table());
         }
 

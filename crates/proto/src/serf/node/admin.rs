@@ -4,15 +4,19 @@ use alloc::vec::Vec;
 
 use super::Node;
 use crate::serf::state::Entry;
-use crate::serf::trust::Record;
 use crate::serf::trust::record::Content;
+use crate::serf::trust::{Record, Room, TrustError};
 
 #[doc(hidden)]
 impl Node {
-    /// All records but the floor, which is of no use without the values that were signed for it.
+    /// The roles, invitations and revocations. The records of collections belong to the values.
     pub fn records(&self) -> Vec<Record> {
         let records = self.layer.replica().records();
-        records.filter(|record| !matches!(record.content(), None | Some(Content::Floor(_)))).collect()
+        records
+            .filter(|record| {
+                !matches!(record.content(), None | Some(Content::Floor(_) | Content::Collection(_)))
+            })
+            .collect()
     }
 
     /// Like [`Node::records_digest`], but 0 while this node is storing a record of its own.
@@ -31,10 +35,28 @@ impl Node {
         intents.any(|intent| intent.exposed_keys.contains(&fingerprint))
     }
 
-    /// The arguments of [`AdminKey::collect`](crate::serf::trust::AdminKey::collect) that forget the deletions up to a
-    /// stamp. `None` without a credential.
+    /// The arguments of [`AdminKey::forget`](crate::serf::trust::AdminKey::forget) for the next record that collects
+    /// deletions up to a stamp. `None` if none is left.
+    ///
+    /// # Errors
+    /// The node has no credential, or a member runs a release that can't read such a record.
+    pub fn plan_forgetting(&self, until: u64, room: Room) -> Result<Option<(u64, Vec<u8>)>, TrustError> {
+        let next = self.layer.replica().next_collection(self.cx(), self.table(), until, room)?;
+        Ok(next.map(|collection| (collection.number, collection.value())))
+    }
+
+    /// The arguments of [`AdminKey::collect`](crate::serf::trust::AdminKey::collect) for a floor that covers nothing new.
+    /// Adding it signs the values that lack a valid signature, and tells all releases that the audit mode may end.
+    pub fn current_floor(&self) -> Option<(u64, Vec<u8>)> {
+        let floor = &self.cx().verifier.as_ref()?.records.floor;
+        let floor = floor.raised(floor.stamp.max(1), core::iter::empty())?;
+        Some((floor.stamp, floor.value()))
+    }
+
+    /// The same for a floor that also names the deletions up to a stamp, as the commands of version 0.3 need it. `None`
+    /// without a credential, and if the deletions don't fit.
     pub fn plan_collection(&self, until: u64) -> Option<(u64, Vec<u8>)> {
-        let floor = self.layer.replica().next_floor(&self.cx().verifier.as_ref()?.records.floor, until);
+        let floor = self.layer.replica().next_floor(&self.cx().verifier.as_ref()?.records.floor, until)?;
         Some((floor.stamp, floor.value()))
     }
 

@@ -119,9 +119,11 @@ impl Node {
 
         let mut rng = Rng::from_seed(seed);
         let gossip_seed = rng.seed();
+        let installation = config.stored_state.as_ref().and_then(|stored| stored.installation.clone());
         let mut layer = Outlined::new(Layer::new(config, rng, now));
         let mut gossip = Outlined::new(Gossip::new(gossip_config, gossip_seed, now, &mut *layer)?);
 
+        gossip.set_alias(installation);
         if let Some(site) = &layer.context().config().site {
             gossip.set_site(site.as_str().into(), mark::place);
         }
@@ -259,6 +261,13 @@ impl Node {
     /// returns, an operator removes it, or [`Config::reconnect_timeout`] has passed.
     pub fn absent_members(&self) -> Vec<Name> {
         self.layer.absent_members().cloned().collect()
+    }
+
+    /// The last 256 members that have been absent for longer than [`Config::reconnect_timeout`], sorted by name. Nothing
+    /// waits for them, but a change that they must not miss should name them.
+    #[doc(hidden)]
+    pub fn expired_members(&self) -> Vec<Name> {
+        self.layer.expired_members().cloned().collect()
     }
 
     /// Timeout of queries that do not set one. It grows with the number of members.
@@ -723,8 +732,8 @@ impl Node {
                     self.start_push_pull(Task::Join(next.joiner), next.peers);
                 }
             }
-            (Task::Rejoin, Joined { contacted, .. }) => {
-                if let Some(next) = self.layer.rejoin_attempt_ended(&contacted) {
+            (Task::Rejoin, Joined { contacted, failed, .. }) => {
+                if let Some(next) = self.layer.rejoin_attempt_ended(&contacted, &failed) {
                     self.start_push_pull(Task::Rejoin, vec![next]);
                 }
             }

@@ -402,6 +402,15 @@ impl Recovery {
         }
     }
 
+    pub(crate) fn rejoin_failed(&mut self, cx: &mut Context, failed: &[(Address, ExchangeError)]) {
+        if let [(addr, ExchangeError::OtherNode(_))] = failed {
+            let members = self.remembered();
+            if let Some(rejoin) = &mut self.rejoin {
+                rejoin.record_reused(addr, members, &mut cx.rng);
+            }
+        }
+    }
+
     /// Ends the rejoin, because the member that was contacted last has answered.
     pub(crate) fn complete_rejoin(&mut self, cx: &mut Context) {
         if let Some(rejoin) = &self.rejoin {

@@ -1,14 +1,21 @@
 //! After a restart, this node contacts the members of its snapshot one after another. It repeats this in
 //! rounds until one answers, or until another member is present.
+//!
+//! Each call names its member, so that a stranger at a reused address doesn't answer. But after a power failure, DHCP
+//! may have given the same addresses to other members. So once in a round, an address at which another node has
+//! answered is tried with the names of the others.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::serf::context::Context;
-use crate::swim::{Backoff, Instant, LoggedName, Peer, Rng, Severity};
+use crate::swim::{Address, Backoff, Instant, LoggedName, Peer, Rng, Severity};
 
 /// The pauses between two rounds.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+
+/// Most names that are tried at one address in a round. The node there logs each wrong one.
+const GUESSES_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) enum RejoinStep {
@@ -24,6 +31,8 @@ pub(super) enum RejoinStep {
 pub(super) struct Rejoin {
     /// The members that this round has yet to contact.
     waiting: Vec<Peer>,
+    /// The other names to try at an address, after those members. `None` until one has turned out to be reused.
+    guesses: Option<Vec<Peer>>,
     /// The member that was contacted last.
     current: Option<Peer>,
     pauses: Backoff,
@@ -35,7 +44,7 @@ pub(super) struct Rejoin {
 impl Rejoin {
     pub(super) fn new(cx: &Context) -> Self {
         let until = cx.now() + cx.config().reconnect_timeout;
-        Self { waiting: Vec::new(), current: None, pauses: PAUSES, next_round: None, until }
+        Self { waiting: Vec::new(), guesses: None, current: None, pauses: PAUSES, next_round: None, until }
     }
 
     /// When the next round begins. None while a round is running.
@@ -46,16 +55,29 @@ impl Rejoin {
     pub(super) fn begin_round(&mut self, members: Vec<Peer>, rng: &mut Rng) {
         self.waiting = members;
         rng.shuffle(&mut self.waiting);
+        self.guesses = None;
         self.next_round = None;
+    }
+
+    /// Handles an address at which a node with another name has answered.
+    pub(super) fn record_reused(&mut self, addr: &Address, mut members: Vec<Peer>, rng: &mut Rng) {
+        if self.guesses.is_none() {
+            members.retain(|member| member.addr != *addr);
+            rng.shuffle(&mut members);
+            let guess = |member: Peer| Peer { addr: addr.clone(), ..member };
+            self.guesses = Some(members.into_iter().take(GUESSES_MAX).map(guess).collect());
+        }
     }
 
     /// Moves on to the next member, or ends the round.
     pub(super) fn advance(&mut self, cx: &mut Context) -> RejoinStep {
-        self.current = self.waiting.pop();
+        let is_guess = self.waiting.is_empty();
+        self.current = self.waiting.pop().or_else(|| self.guesses.as_mut()?.pop());
         let Some(peer) = self.current.clone() else { return self.end_round(cx) };
 
         // Operators know this message from HashiCorp's Serf. In later rounds it is only a debug message.
-        let severity = if self.pauses.failures() == 0 { Severity::Info } else { Severity::Debug };
+        let severity =
+            if self.pauses.failures() == 0 && !is_guess { Severity::Info } else { Severity::Debug };
         let name = LoggedName(peer.name());
         cx.log(severity, format_args!("Attempting re-join to previously known node: {name}: {}", peer.addr));
         RejoinStep::Contact(peer)

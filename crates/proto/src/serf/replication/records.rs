@@ -12,7 +12,7 @@ use crate::serf::state::entry::Entry;
 use crate::serf::state::limits::KEY_MAX;
 use crate::serf::state::record_write::RecordWrite;
 use crate::serf::state::write::Operation;
-use crate::serf::trust::record::{Content, RECORD_MAX};
+use crate::serf::trust::record::{COLLECTION_PREFIX, Content, RECORD_MAX};
 use crate::serf::trust::records::Need;
 use crate::serf::trust::{self, Right, TrustError};
 use crate::serf::verifier::{Verifier, check_record};
@@ -33,7 +33,7 @@ pub(super) struct RecordSet {
 pub(super) struct Effect {
     /// Those whose rights have changed.
     pub(super) signers: Vec<u64>,
-    pub(super) is_floor: bool,
+    pub(super) is_collection: bool,
     pub(super) is_invitation: bool,
     pub(super) is_own_revocation: bool,
 }
@@ -42,6 +42,12 @@ impl Effect {
     pub(super) fn affects(&self, entry: &Entry) -> bool {
         entry.proof.as_ref().is_some_and(|proof| self.signers.contains(&proof.signer()))
     }
+}
+
+/// Whether this is the record of a collection that has made room for later ones.
+pub(super) fn is_retired(cx: &Context, record: &Entry) -> bool {
+    record.key.as_bytes().starts_with(COLLECTION_PREFIX.as_bytes())
+        && cx.verifier.as_ref().is_some_and(|verifier| record.stamp < verifier.records.collected.oldest())
 }
 
 impl RecordSet {
@@ -66,12 +72,21 @@ impl RecordSet {
         let content = Content::read(entry.key.as_bytes(), entry.stamp, entry.value.as_deref());
         self.store.insert(entry);
         let (content, verifier) = (content?, cx.verifier.as_mut()?);
-        Some(Effect {
+        let effect = Effect {
             is_own_revocation: content == Content::Revocation(verifier.id()),
-            is_floor: matches!(content, Content::Floor(_)),
+            is_collection: matches!(content, Content::Floor(_) | Content::Collection(_)),
             is_invitation: matches!(content, Content::Invitation(_)),
             signers: verifier.records.apply(content),
-        })
+        };
+
+        if effect.is_collection {
+            let retired =
+                self.store.with_prefix(COLLECTION_PREFIX.as_bytes()).filter(|it| is_retired(cx, it));
+            for key in Vec::from_iter(retired.map(|record| record.key.clone())) {
+                self.store.remove(&key);
+            }
+        }
+        Some(effect)
     }
 
     pub(super) fn set_news(&mut self) {
@@ -151,7 +166,7 @@ impl RecordSet {
             roles: records.roles.values().cloned().collect(),
             invitations: records.invitations.values().cloned().collect(),
             revoked: records.revoked.iter().copied().collect(),
-            collected_until: (records.floor.stamp > 0).then_some(records.floor.stamp),
+            collected_until: Some(records.collected_until()).filter(|until| *until > 0),
             auditing,
             intents: records.intents.values().cloned().collect(),
             invalid_values,

@@ -53,6 +53,12 @@ impl Roster {
         self.named().filter(|(_, absence)| absence.kind.counts())
     }
 
+    /// The members that no longer count, although nobody has seen them leave. They may well be running.
+    pub(crate) fn expired(&self) -> impl Iterator<Item = &Name> {
+        let expired = self.named().filter(|(_, it)| it.kind == AbsenceKind::Expired && it.addr.is_some());
+        expired.map(|(name, _)| name)
+    }
+
     /// The number of further absent members, whose names this node lacks.
     pub(crate) fn unnamed(&self) -> usize {
         self.unnamed

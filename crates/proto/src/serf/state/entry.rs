@@ -4,7 +4,6 @@ use alloc::sync::Arc;
 use core::hash::Hasher;
 
 use crate::serf::state::limits::WRITER_MAX;
-use crate::serf::trust::floor::Floor;
 use crate::serf::trust::proof::Statement;
 use crate::serf::trust::record::RECORD_SET;
 use crate::serf::trust::{Credential, Proof, Record};
@@ -71,16 +70,6 @@ impl Entry {
             Some(time) if time > self.time => self.stamp.min(time - 1),
             _ => self.stamp,
         }
-    }
-
-    pub(crate) fn is_covered_by(&self, floor: &Floor) -> bool {
-        self.stamp <= floor.all_until || self.is_deleted_by(floor)
-    }
-
-    /// Whether the floor names a deletion of this key that is no older than this write.
-    pub(crate) fn is_deleted_by(&self, floor: &Floor) -> bool {
-        self.written_at() <= floor.stamp
-            && floor.has_deletion(position(self.key.as_bytes()), self.written_at())
     }
 
     /// What the proof of an entry in this set covers.

@@ -82,8 +82,8 @@ pub enum StateError {
     NoForeignCluster,
     /// Most members have the values of this node, so it does not discard them.
     #[error(
-        "most members have the same values as this node: discard the other side's values instead, or \
-        merge the two"
+        "most members have the same values as this node, so this may be the wrong side. If you do mean to drop its \
+        values, merge the two, and then delete the keys that you don't want"
     )]
     NotApart,
     /// The deleted keys were not forgotten.

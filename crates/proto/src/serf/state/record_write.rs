@@ -14,7 +14,7 @@ pub(crate) struct RecordWrite {
     pub(crate) record: Option<Record>,
     /// The stamp that the stored record of its key must still have, or 0 if there must be none.
     pub(crate) base: Option<u64>,
-    /// Whether a collection goes on although a peer may have other values.
+    /// Whether a floor is added although a peer may have other values.
     pub(crate) is_forced: bool,
     /// Whether the absent members count among those peers.
     pub(crate) needs_absent: bool,
@@ -51,12 +51,12 @@ impl RecordWrite {
         self.record.as_ref()?.content()
     }
 
-    pub(crate) fn is_collection(&self) -> bool {
+    pub(crate) fn is_floor(&self) -> bool {
         matches!(self.content(), Some(Content::Floor(_)))
     }
 
     /// Whether the write may sign values. Any member can add the other records.
     pub(crate) fn signs_values(&self) -> bool {
-        !matches!(self.content(), Some(Content::Invitation(_) | Content::Intent(_)))
+        !matches!(self.content(), Some(Content::Invitation(_) | Content::Intent(_) | Content::Collection(_)))
     }
 }

@@ -26,6 +26,8 @@ pub struct Status {
     pub cluster: Option<u64>,
     /// The live members that have the values of another cluster. The node exchanges none with them.
     pub foreign: Vec<Name>,
+    /// The ID of their cluster. Without invitations, an ID is the date of the cluster's first write, in nanoseconds.
+    pub foreign_cluster: Option<u64>,
     /// Whether most peers are foreign.
     pub is_apart: bool,
     /// The keys that have a value.

@@ -33,6 +33,10 @@ pub struct Stored {
     pub dropped: Vec<Entry>,
     /// At the start: the name that the node had with this disk, if it has another one now. The node removes that member.
     pub former_name: Option<Name>,
+    /// At the start: a random ID of this disk. The node answers pings for it as for its name, so that a copy of the disk
+    /// can recognize its original.
+    #[doc(hidden)]
+    pub installation: Option<Name>,
     /// At the start: whether the label or the keys differ from those of the last run. The values then belong to another
     /// cluster, even if the node has written them alone.
     pub has_moved: bool,

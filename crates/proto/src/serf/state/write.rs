@@ -101,7 +101,7 @@ impl Write {
     }
 
     /// Like [`Write::record`]. It fails unless the stored record of its key still has the stamp `base`, or 0 if there was
-    /// none. A collection also fails while a member is absent, and one that `is_forced` needs no peer at all.
+    /// none. A floor also fails while a member is absent, and one that `is_forced` needs no peer at all.
     #[doc(hidden)]
     pub fn record_with(record: Record, base: Option<u64>, is_forced: bool) -> Self {
         let mut write = RecordWrite::new(record);
@@ -110,7 +110,7 @@ impl Write {
     }
 
     /// Adds the records of a backup or of a peer, and ends when the disk has all records. Any member may do that. It skips
-    /// outdated records and floors.
+    /// outdated records, and those of collections.
     #[doc(hidden)]
     pub fn records(records: Vec<Record>) -> Self {
         Self::new(Operation::Records(records))

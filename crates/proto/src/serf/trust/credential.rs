@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use base64ct::{Base64UrlUnpadded, Encoding};
 use zeroize::Zeroizing;
 
+use crate::serf::trust::collected::Collection;
 use crate::serf::trust::error::TrustError;
 use crate::serf::trust::floor::Floor;
 use crate::serf::trust::proof::{ADMIN_ID, Proof, Scheme, Signatures, Statement, id_of};
@@ -116,13 +117,19 @@ impl AdminKey {
         self.sign(&Content::Revocation(invitation), REVOCATION_STAMP)
     }
 
-    /// Signs that values and deletions up to this stamp are invalid.
+    /// Signs that values and deletions up to this stamp are invalid, as version 0.2 does.
     #[doc(hidden)]
     pub fn raise_floor(&self, floor: u64) -> Record {
         self.collect(floor, &[])
     }
 
-    /// Signs the result of [`Node::plan_collection`](crate::serf::Node::plan_collection).
+    /// Signs the result of [`Node::plan_forgetting`](crate::serf::Node::plan_forgetting).
+    #[doc(hidden)]
+    pub fn forget(&self, number: u64, deletions: &[u8]) -> Record {
+        self.sign(&Content::Collection(Collection::read(number, deletions)), number)
+    }
+
+    /// Signs a [floor](crate::serf::Node::current_floor).
     #[doc(hidden)]
     pub fn collect(&self, stamp: u64, keys: &[u8]) -> Record {
         self.sign(&Content::Floor(Floor::read(stamp, keys)), stamp)

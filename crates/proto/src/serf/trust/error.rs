@@ -1,6 +1,7 @@
 //! Why a node refuses a message, a command or its own configuration.
 
-use alloc::string::String;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
 use crate::serf::trust::role::Right;
 use crate::swim::{Escaped, LoggedName, Name};
@@ -107,6 +108,16 @@ pub enum TrustError {
         LoggedName(.0.as_bytes())
     )]
     NotAgreed(Name),
+    /// These members run a release that can't read the records of a collection.
+    #[error(
+        "no deletion was collected, because these members must first be upgraded to Serfdom 0.4 or later: {}",
+        listed(.0)
+    )]
+    OlderMembers(Vec<Name>),
+}
+
+fn listed(names: &[Name]) -> String {
+    Vec::from_iter(names.iter().map(|name| LoggedName(name.as_bytes()).to_string())).join(", ")
 }
 
 impl TrustError {

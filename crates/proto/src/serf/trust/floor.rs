@@ -1,4 +1,7 @@
-//! [`Floor`]: which entries the collections of a cluster have ended.
+//! The record in which releases up to 0.3 collect deletions. `collected.rs` has taken over that work.
+//!
+//! A floor names up to 4,000 deletions. With more, those releases let it cover all keys up to a stamp, which can drop
+//! the writes of a member that was away. This release reads such a floor, but never plans one.
 
 use alloc::vec::Vec;
 use core::iter;
@@ -8,8 +11,6 @@ use crate::vec_map::VecMap;
 /// Most keys that a floor names. They fill its record.
 const KEYS_MAX: usize = 4000;
 
-/// Once a deletion is forgotten, the older values of its key must be invalid, or an old disk would bring them back. A floor
-/// names those keys, so it does no harm to the values that its admin has never seen.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Floor {
     /// 0 before the first collection.
@@ -56,11 +57,11 @@ impl Floor {
         self.all_until >= earlier.all_until && earlier.deletions.iter().all(is_covered)
     }
 
-    /// The floor with a higher stamp that also forgets these deletions.
-    pub(crate) fn raised(&self, stamp: u64, deletions: impl Iterator<Item = (u64, u64)>) -> Self {
+    /// The floor with a higher stamp that also names these deletions. `None` if they don't fit.
+    pub(crate) fn raised(&self, stamp: u64, deletions: impl Iterator<Item = (u64, u64)>) -> Option<Self> {
         let mut floor = Self { stamp, ..self.clone() };
         floor.deletions.extend(deletions.take(KEYS_MAX + 1));
-        if floor.deletions.len() > KEYS_MAX { Self::read(stamp, &[]) } else { floor }
+        (floor.deletions.len() <= KEYS_MAX).then_some(floor)
     }
 }
 
@@ -70,17 +71,19 @@ mod tests {
     use crate::serf::trust::record::RECORD_MAX;
 
     fn raised(floor: &Floor, stamp: u64, hashes: core::ops::Range<u64>) -> Floor {
-        let value = floor.raised(stamp, hashes.map(|hash| (hash, stamp - 1))).value();
+        let value = floor.raised(stamp, hashes.map(|hash| (hash, stamp - 1))).unwrap().value();
         assert!(value.len() <= RECORD_MAX);
         Floor::read(stamp, &value)
     }
 
     #[test]
-    fn floor_covers_other_keys_only_up_to_the_collection_that_had_too_many() {
+    fn full_floor_does_not_grow_to_cover_all_keys() {
         let full = raised(&Floor::default(), 10, 0..KEYS_MAX as u64);
         assert!(full.has_deletion(0, 9) && !full.has_deletion(0, 10) && full.all_until == 0);
 
-        let beyond = raised(&full, 20, 5000..5001);
+        assert_eq!(full.raised(20, iter::once((5000, 19))), None);
+
+        let beyond = Floor::read(20, &[]);
         let later = raised(&beyond, 30, 0..1);
         assert!(later.all_until == 20 && later.has_deletion(0, 29) && !later.has_deletion(1, 21));
         assert!(beyond.includes(&full) && later.includes(&beyond));

@@ -6,6 +6,7 @@
 //!
 #![cfg_attr(doc, doc = include_str!("README.md"))]
 
+pub(super) mod collected;
 mod credential;
 mod error;
 pub(super) mod floor;
@@ -16,6 +17,8 @@ mod role;
 mod status;
 mod tag_syntax;
 
+#[doc(hidden)]
+pub use collected::Room;
 pub use credential::{AdminKey, Credential};
 pub use error::TrustError;
 #[doc(hidden)]

@@ -5,6 +5,8 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use crate::serf::state::entry::position;
+use crate::serf::trust::collected::Collection;
 use crate::serf::trust::floor::Floor;
 use crate::serf::trust::proof::{Proof, PublicKey, Statement, id_of};
 use crate::serf::trust::role::{Right, Role};
@@ -27,7 +29,8 @@ pub(super) const REVOCATION_STAMP: u64 = u64::MAX / 2;
 pub(crate) const ROLE_PREFIX: &str = "role/";
 const INVITATION_PREFIX: &str = "invitation/";
 const INTENT_PREFIX: &str = "revoking/";
-pub(crate) const FLOOR_KEY: &str = "floor";
+pub(crate) const COLLECTION_PREFIX: &str = "collected/";
+const FLOOR_KEY: &str = "floor";
 
 messages! {
     struct WireRole<'a> {
@@ -98,6 +101,7 @@ pub(crate) enum Content {
     Revocation(u64),
     Intent(Intent),
     Floor(Floor),
+    Collection(Collection),
 }
 
 impl Content {
@@ -106,6 +110,9 @@ impl Content {
         let key = str::from_utf8(key).ok()?;
         if key == FLOOR_KEY {
             return Some(Self::Floor(Floor::read(stamp, value.unwrap_or_default())));
+        }
+        if key.starts_with(COLLECTION_PREFIX) {
+            return Some(Self::Collection(Collection::read(stamp, value?)));
         }
         if let Some(name) = key.strip_prefix(ROLE_PREFIX) {
             return match value {
@@ -133,6 +140,10 @@ impl Content {
             Self::DeletedRole(name) => format!("{ROLE_PREFIX}{name}").into(),
             Self::Intent(intent) => format!("{INTENT_PREFIX}{:016x}", intent.invitation).into(),
             Self::Floor(_) => FLOOR_KEY.into(),
+            // The hash keeps the records of two admins apart.
+            Self::Collection(it) => {
+                format!("{COLLECTION_PREFIX}{}-{:016x}", it.number, position(&it.value())).into()
+            }
         }
     }
 
@@ -153,6 +164,7 @@ impl Content {
             }
             Self::Revocation(_) | Self::DeletedRole(_) => None,
             Self::Floor(floor) => Some(floor.value()),
+            Self::Collection(collection) => Some(collection.value()),
         }
     }
 }
@@ -187,7 +199,7 @@ fn encode<'a>(message: &impl Value<'a>) -> Vec<u8> {
     bytes
 }
 
-/// A role, an invitation, a revocation or a floor, with the signature of the admin key.
+/// A role, an invitation, a revocation or a collection, with the signature of the admin key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     pub(crate) key: Name,
@@ -197,7 +209,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// `role/NAME`, `invitation/ID`, `revoking/ID` or `floor`.
+    /// `role/NAME`, `invitation/ID`, `revoking/ID`, `collected/ID` or `floor`.
     pub fn key(&self) -> &Name {
         &self.key
     }

@@ -4,6 +4,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::serf::query::INTERNAL_PREFIX;
+use crate::serf::state::entry::{Entry, position};
+use crate::serf::trust::collected::Collected;
 use crate::serf::trust::error::TrustError;
 use crate::serf::trust::floor::Floor;
 use crate::serf::trust::proof::Proof;
@@ -20,6 +22,7 @@ pub(crate) struct Records {
     pub(crate) revoked: VecSet<u64>,
     pub(crate) intents: VecMap<u64, Intent>,
     pub(crate) floor: Floor,
+    pub(crate) collected: Collected,
 }
 
 /// What a message needs from the role of its signer.
@@ -94,6 +97,7 @@ impl Default for Records {
             revoked: VecSet::new(),
             intents: VecMap::new(),
             floor: Floor::default(),
+            collected: Collected::default(),
         }
     }
 }
@@ -129,7 +133,36 @@ impl Records {
                 self.floor = floor;
                 Vec::new()
             }
+            Content::Collection(collection) => {
+                self.collected.add(&collection);
+                Vec::new()
+            }
         }
+    }
+
+    /// The stamp that a new write of this key must exceed.
+    pub(crate) fn floor_of(&self, key: &[u8]) -> u64 {
+        self.collected.deleted_at(position(key)).unwrap_or_default().max(self.floor.stamp)
+    }
+
+    /// Whether a collection names a deletion of this key that is no older than this write.
+    pub(crate) fn has_deleted(&self, entry: &Entry) -> bool {
+        let stamp = entry.written_at();
+        if stamp > self.collected_until() {
+            return false;
+        }
+        let hash = position(entry.key.as_bytes());
+        self.floor.has_deletion(hash, stamp) || self.collected.deleted_at(hash).is_some_and(|at| stamp <= at)
+    }
+
+    /// Whether a collection has ended this entry.
+    pub(crate) fn covers(&self, entry: &Entry) -> bool {
+        entry.stamp <= self.floor.all_until || self.has_deleted(entry)
+    }
+
+    /// No collection says anything about a write after this stamp.
+    pub(crate) fn collected_until(&self) -> u64 {
+        self.floor.stamp.max(self.collected.latest_stamp())
     }
 
     fn holders_of(&self, role: &str) -> Vec<u64> {
@@ -143,7 +176,7 @@ impl Records {
                 old.any(|old| old.0 == Right::Value && !new.patterns().any(|new| new == old))
             }
             Content::DeletedRole(_) | Content::Revocation(_) | Content::Floor(_) => true,
-            Content::Invitation(_) | Content::Intent(_) => false,
+            Content::Invitation(_) | Content::Intent(_) | Content::Collection(_) => false,
         }
     }
 

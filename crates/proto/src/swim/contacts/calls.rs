@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::swim::contacts::contact::ContactReason;
-use crate::swim::contacts::list::{Callee, ContactList};
+use crate::swim::contacts::list::{CALLED_SEEDS, Callee, ContactList};
 use crate::swim::contacts::schedule::{AfterAck, Due, JoinSchedule};
 use crate::swim::contacts::surroundings::{Occupant, Surroundings};
 use crate::swim::exchange_error::ExchangeError;
@@ -94,6 +94,7 @@ impl Contacts {
     /// Handles a member that has left by itself.
     pub(crate) fn member_left(&mut self, now: Instant, member: &Identity) {
         if self.list.mark_left(now, &member.name, &member.addr) {
+            self.schedules.values_mut().for_each(|schedule| schedule.begin_calls(now));
             self.begin_rounds(now);
         }
     }
@@ -213,7 +214,7 @@ impl Contacts {
         self.list.has_seeds(list, |contact| contact.pings(now, Duration::MAX).is_some())
     }
 
-    /// Makes the periodic push/pull with a seed that has never answered, unless a call is running.
+    /// Makes the periodic push/pull with a seed that has left or has never answered, unless a call is running.
     fn call_seed(&mut self, cx: &mut Surroundings<'_>, list: ListId) {
         if self.schedules.get(&list).is_some_and(|schedule| !schedule.is_calling())
             && let Some(seed) = self.list.draw_seed(cx, list)
@@ -238,7 +239,7 @@ impl Contacts {
 
         let mut due = schedule.take_due(cx, is_pinging);
         if due == Some(Due::Call) {
-            let has_seeds = self.list.has_seeds(list, |contact| contact.reason == ContactReason::Seed);
+            let has_seeds = self.list.has_seeds(list, |contact| CALLED_SEEDS.contains(&contact.reason));
             due = schedule.end_due_call(cx, has_seeds);
             // Joins run one at a time, so the timeout of a former address would delay the new one.
             if due.is_none() {

@@ -55,7 +55,9 @@ impl ContactReason {
             Self::Missing => (Duration::MAX, 1, 3),
             Self::Remembered => (Duration::MAX, 0, 0),
             Self::Seed => (SEED_PING_TIME, 3, 3),
-            Self::ListedSeed | Self::LeftSeed => (SEED_PING_TIME, 0, 0),
+            Self::ListedSeed => (SEED_PING_TIME, 0, 0),
+            // After a reinstall, it may lack the key for a ping. Only a stream makes it fetch one.
+            Self::LeftSeed => (SEED_PING_TIME, 1, 1),
             Self::KnownSeed => (Duration::ZERO, 0, 0),
         };
         Rate { ping_time, push_pulls, push_pulls_max }

@@ -23,6 +23,9 @@ const PINGED_MEMBERS: usize = 256;
 pub(super) const MEMBER_PINGS_MAX: usize = 8;
 const SEED_PINGS_MAX: usize = 64;
 
+/// The seeds that get periodic push/pulls.
+pub(super) const CALLED_SEEDS: [ContactReason; 2] = [ContactReason::Seed, ContactReason::LeftSeed];
+
 /// A contact that has been chosen.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Callee {
@@ -294,7 +297,7 @@ impl ContactList {
     /// Chooses the seed of a list for a periodic push/pull, if this node makes one.
     pub(super) fn draw_seed(&self, cx: &mut Surroundings<'_>, list: ListId) -> Option<Peer> {
         let seeds = self.seeds.iter().filter(|seed| seed.list == list).map(|seed| &seed.contact);
-        Some(draw(cx, &[ContactReason::Seed], seeds)?.peer.clone())
+        Some(draw(cx, &CALLED_SEEDS, seeds)?.peer.clone())
     }
 
     /// Counts the ack of a contact as a setback, until its member returns. Returns false if it is no longer awaited.

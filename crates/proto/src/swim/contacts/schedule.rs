@@ -162,6 +162,11 @@ impl JoinSchedule {
         Some(Due::Call)
     }
 
+    /// Begins the periodic calls, unless they are running. They end when no seed is left to call.
+    pub(super) fn begin_calls(&mut self, now: Instant) {
+        self.next_call.get_or_insert(now + self.settings.interval);
+    }
+
     /// Ends the periodic call, and schedules the next one. Returns the lookup of names that have not resolved or
     /// not answered: their addresses may have changed.
     pub(super) fn end_due_call(&mut self, cx: &mut Surroundings<'_>, has_seeds: bool) -> Option<Due> {
@@ -222,7 +227,7 @@ impl JoinSchedule {
         } else {
             *failing_since = None;
         }
-        self.next_call.get_or_insert(now + self.settings.interval);
+        self.begin_calls(now);
 
         let was_lookup = self.job.take_if(|job| *job == Job::LookUp).is_some();
         was_lookup && !self.needs_join

@@ -164,7 +164,8 @@ impl Responder {
 
 /// Returns true if a ping is meant for this node. Logs it otherwise.
 pub(crate) fn admit_ping(env: &mut Env, from: &Address, ping: &Ping<'_>) -> bool {
-    let is_for_me = ping.node.is_empty() || ping.node == env.config().name.as_bytes();
+    let is_for_me = ping.node.is_empty()
+        || env.alias.iter().chain([&env.config().name]).any(|name| name.as_bytes() == ping.node);
     if !is_for_me {
         let text = format_args!("Got ping for unexpected node '{}' from={from}", LoggedName(ping.node));
         env.log(Severity::Warn, Topic::BadPacket, text);

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::Gossip;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Claim;
-use crate::swim::identity::{Address, Peer};
+use crate::swim::identity::{Address, Name, Peer};
 use crate::swim::link::codecs::Encoding;
 use crate::swim::member::State;
 use crate::swim::message::{encode, encode_alive};
@@ -23,6 +23,17 @@ impl Gossip {
     #[doc(hidden)]
     pub fn is_unreached(&self) -> bool {
         self.own_address.is_unreached(&self.env)
+    }
+
+    /// Whether a member has reached this node at its current address.
+    #[doc(hidden)]
+    pub fn is_reached(&self) -> bool {
+        self.own_address.is_reached()
+    }
+
+    /// Makes this node answer the pings for a second name.
+    pub(crate) fn set_alias(&mut self, alias: Option<Name>) {
+        self.env.alias = alias;
     }
 
     pub(crate) fn is_name_taken(&self) -> bool {
@@ -50,9 +61,10 @@ impl Gossip {
         true
     }
 
-    /// Sends each member a leave and the new address, in one datagram. Every release, and HashiCorp's Serf, gives the name
-    /// of a member that has left to another address at once. Gossip cannot carry the pair, because the later claim replaces
-    /// the earlier one. A member that misses it takes this node for restarted, which needs a few seconds more.
+    /// Sends each member a leave and the new address, in one datagram. Every release gives the name of a member that has
+    /// left to another address at once, and so does HashiCorp's Serf unless it has declared the member failed.
+    /// Gossip cannot carry the pair, because the later claim replaces the earlier one. A member that misses it takes this
+    /// node for restarted.
     pub(super) fn announce_move(&mut self) {
         let Some(incarnation) = self.own_address.take_announcement() else { return };
         if self.view.has_left() || self.is_name_taken() {

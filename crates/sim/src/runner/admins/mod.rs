@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serfdom_proto::serf::snapshot::Replay;
 use serfdom_proto::serf::state::{Stored, Write};
-use serfdom_proto::serf::trust::{AdminKey, Credential, Right, Role};
+use serfdom_proto::serf::trust::{AdminKey, Credential, Right, Role, Room};
 use serfdom_proto::serf::{Command, Config, Event, Node, Status};
 use serfdom_proto::swim::{CommandId, Notice, Rng, Severity, Suppressed, Topic};
 
@@ -274,9 +274,23 @@ impl Admins<'_> {
     fn collect(&mut self, admin: NodeIndex) {
         // The retention only has to outlast a write to a disk.
         let until = (self.sim.now() - SECOND / 10).as_nanos();
-        if let Some((stamp, keys)) = self.sim.node(admin).and_then(|node| node.plan_collection(until)) {
-            self.note(admin, format_args!("collects"));
-            self.send(admin, Write::record_with(self.key.collect(stamp, &keys), None, false));
+        let Some(node) = self.sim.node(admin) else { return };
+
+        let mut writes = Vec::new();
+        if self.rng.below(4) == 0 {
+            // The command of version 0.3.
+            let floor = node.plan_collection(until).map(|(stamp, keys)| self.key.collect(stamp, &keys));
+            writes.extend(floor.map(|floor| Write::record_with(floor, None, false)));
+        } else {
+            let floor = node.current_floor().map(|(stamp, keys)| self.key.collect(stamp, &keys));
+            writes.extend(floor.map(|floor| Write::record_with(floor, None, true)));
+            let next = node.plan_forgetting(until, Room::default()).expect("all are upgraded");
+            writes.extend(next.map(|(number, deletions)| Write::record(self.key.forget(number, &deletions))));
+        }
+
+        self.note(admin, format_args!("collects"));
+        for write in writes {
+            self.send(admin, write);
         }
     }
 

@@ -3,7 +3,7 @@
 use serfdom_proto::serf::state::Write;
 use serfdom_proto::serf::trust::TrustError;
 use serfdom_proto::serf::{Failure, Outcome};
-use serfdom_sim::{NodeIndex, Sim, Stall, run_admins};
+use serfdom_sim::{NodeIndex, Sim, Stall, run_admins, run_year};
 
 use crate::trust::{
     SECOND, SIX_MINUTES, add_newcomer, add_record, admin, await_agreement, begin_write, cluster, date,
@@ -96,6 +96,11 @@ fn forced_collection_undoes_no_write_of_a_member_that_was_away() {
             );
         }
     }
+}
+
+#[test]
+fn year_of_absences_and_collections_breaks_no_rule() {
+    assert_eq!(run_year(1, None).err(), None);
 }
 
 #[test]

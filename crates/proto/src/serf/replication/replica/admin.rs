@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::Replica;
 use crate::serf::context::Context;
+use crate::serf::mark;
 use crate::serf::member::Status;
 use crate::serf::members::table::{self, Table};
 use crate::serf::replication::set::Set;
@@ -13,9 +14,10 @@ use crate::serf::state::Write;
 use crate::serf::state::entry::Entry;
 use crate::serf::state::record_write::RecordWrite;
 use crate::serf::state::write::Operation;
-use crate::serf::trust::Record;
+use crate::serf::trust::collected::Collection;
 use crate::serf::trust::floor::Floor;
 use crate::serf::trust::record::Content;
+use crate::serf::trust::{Record, Room, TrustError};
 use crate::swim::{CommandId, Name};
 
 impl Replica {
@@ -105,17 +107,41 @@ impl Replica {
         if self.writer.is_storing_records() { 0 } else { self.digest(Set::Records) }
     }
 
-    /// The floor that forgets the deletions up to a stamp.
-    pub(crate) fn next_floor(&self, current: &Floor, until: u64) -> Floor {
-        let deletions = || self.sets.values.store().index().iter().filter(|entry| entry.is_deleted);
+    /// The hash of the key and the stamp of the write, for each valid deletion up to a stamp.
+    fn deletions_until(&self, until: u64) -> impl Iterator<Item = (u64, u64)> {
+        let old =
+            self.sets.values.store().index().iter().filter(move |it| it.is_deleted && it.stamp <= until);
+        old.filter_map(|it| {
+            Some((it.position, self.sets.rival(Set::Values, it.key.as_bytes())?.written_at()))
+        })
+    }
 
+    pub(crate) fn next_collection(
+        &self,
+        cx: &Context,
+        table: &Table,
+        until: u64,
+        room: Room,
+    ) -> Result<Option<Collection>, TrustError> {
+        let records = &cx.verifier.as_ref().ok_or(TrustError::NoCredential)?.records;
+        let Some(next) = records.collected.next(self.deletions_until(until), room) else { return Ok(None) };
+
+        // Such a member would lose nothing, but its values would never agree with the others' again.
+        let is_older = |listed: &&table::Record| {
+            mark::ignores_collections(&listed.identity().meta)
+                && table.status(listed.name().as_bytes()) != Status::Left
+                && self.verify_member(cx, listed).is_ok()
+        };
+        let older = Vec::from_iter(table.iter().filter(is_older).map(|listed| listed.name().clone()));
+        if older.is_empty() { Ok(Some(next)) } else { Err(TrustError::OlderMembers(older)) }
+    }
+
+    /// The floor that names the deletions up to a stamp, if they fit.
+    pub(crate) fn next_floor(&self, current: &Floor, until: u64) -> Option<Floor> {
         // Version 0.2 applies the floor to all keys, so it rises no further than it must.
-        let newest = deletions().map(|entry| entry.stamp).filter(|stamp| *stamp <= until).max();
+        let deletions = self.sets.values.store().index().iter().filter(|entry| entry.is_deleted);
+        let newest = deletions.map(|entry| entry.stamp).filter(|stamp| *stamp <= until).max();
         let stamp = newest.unwrap_or_default().max(current.stamp.saturating_add(1));
-
-        let old = deletions().filter(|entry| entry.stamp <= stamp);
-        let written_at =
-            |key: &Name| self.sets.rival(Set::Values, key.as_bytes()).map_or(0, Entry::written_at);
-        current.raised(stamp, old.map(|entry| (entry.position, written_at(entry.key))))
+        current.raised(stamp, self.deletions_until(stamp))
     }
 }

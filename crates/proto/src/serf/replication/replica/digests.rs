@@ -115,9 +115,6 @@ impl Replica {
             self.sync.record_refusal(&name);
         } else if is_source {
             self.sets.values.record_digests(&digests);
-            if (digests.records, digests.values) == (own.records, own.values) {
-                self.forget_collected_deletions(cx);
-            }
             let source =
                 Source::of_values(peer.clone(), header, &digests, self.sets.values.kinship().floor());
             self.sync.compare(cx, &self.sets, Set::Values, digests.values, source);

@@ -238,8 +238,7 @@ impl Replica {
     }
 
     fn stamping(&self, cx: &Context) -> Stamping {
-        let collected = cx.verifier.as_ref().map_or(0, |verifier| verifier.records.floor.stamp);
-        let floor = self.sets.values.effective_floor(self.sync.new_floor()).max(collected);
+        let floor = self.sets.values.effective_floor(self.sync.new_floor());
         Stamping { date: self.sets.values.date(cx.now()), floor }
     }
 

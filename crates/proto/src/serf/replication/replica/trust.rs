@@ -7,10 +7,9 @@ use crate::serf::context::Context;
 use crate::serf::members::table::{Record, Table};
 use crate::serf::replication::merge::Merged;
 use crate::serf::replication::news;
-use crate::serf::replication::records::RecordSet;
+use crate::serf::replication::records::{RecordSet, is_retired};
 use crate::serf::replication::set::Set;
 use crate::serf::state::entry::Entry;
-use crate::serf::trust::record::FLOOR_KEY;
 use crate::serf::trust::{self, TrustError, VerifiedMember};
 use crate::serf::verifier::has_own_records;
 use crate::swim::Origin;
@@ -61,15 +60,6 @@ impl Replica {
         if self.add_record(cx, record.clone()) {
             self.sets.records.set_news();
             news::spread(cx, Set::Records, &record, None, Origin::UNKNOWN);
-            if record.key == *FLOOR_KEY {
-                self.forget_collected_deletions(cx);
-            }
-        }
-    }
-
-    pub(super) fn forget_collected_deletions(&mut self, cx: &mut Context) {
-        if let Some(removal) = self.sets.values.forget_collected_deletions(cx) {
-            self.store_removal(cx, removal);
         }
     }
 
@@ -80,6 +70,9 @@ impl Replica {
         source: &Host,
         record: &Entry,
     ) -> Result<(), Merged> {
+        if is_retired(cx, record) {
+            return Err(Merged::Known);
+        }
         RecordSet::admit(cx, source, record)?;
         self.add_record(cx, record.clone());
         self.sets.records.set_news();

@@ -13,7 +13,11 @@
 //! Two exceptions keep a node useful while it waits. If its own disk was complete at some time, the values
 //! are readable at once. And after `stale_after`, it serves the values of any complete disk that it can
 //! reach, marked as possibly stale. Neither counts as having caught up, because a disk may be old, and peers
-//! must not take it for the current state.
+//! must not take it for the current state. That state ends after `reconnect_timeout`, when all members that
+//! were absent at the start have expired.
+//!
+//! A node whose own role hasn't arrived has proof that it lacks something. So it is part of no majority, however
+//! many such nodes find each other.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -86,6 +90,7 @@ pub(crate) struct CatchUp {
     size: Option<usize>,
     /// For each set, the first round in which this node has waited for a live peer without progress.
     stalled_since: [Option<Instant>; 4],
+    first_round: Option<Instant>,
     rounds: u32,
     next_round: Option<Instant>,
 }
@@ -116,6 +121,7 @@ impl CatchUp {
         self.was_complete = is_complete;
         self.has_copy = is_complete;
         self.is_stale = false;
+        self.first_round = None;
         self.rounds = 0;
         self.stalled_since = [None; 4];
     }
@@ -228,6 +234,12 @@ impl CatchUp {
         }
         self.rounds = self.rounds.saturating_add(1);
 
+        // Members that fail after the start would otherwise prolong the wait for ever.
+        let waited = cx.now().since(*self.first_round.get_or_insert_with(|| cx.now()));
+        let has_outlasted_absent =
+            self.is_stale && waited >= cx.config().reconnect_timeout && !kinship.is_undecided();
+        let has_role = !cx.lacks_own_role();
+
         let mut peers = Vec::new();
         for set in [Set::Values, Set::MemberStates] {
             if self.is_caught_up(set) {
@@ -244,16 +256,15 @@ impl CatchUp {
             if chosen.is_empty() {
                 self.record_progress(set);
             }
-            if chosen.is_empty() && set == Set::Values {
+            if chosen.is_empty() && set == Set::Values && has_role {
                 // If half of a new cluster has no further values, the other half is probably retired.
                 let has_seeds = seeds.is_some_and(|seeds| (1..=seeds.answered).contains(&seeds.silent));
                 self.has_copy |= has_seeds && self.compare_with_rest(kinship).is_eq();
             }
 
             // The state of a failed member is hidden, so it cannot be missing.
-            if chosen.is_empty()
-                && (set == Set::MemberStates || self.is_accepted || self.has_majority(kinship))
-            {
+            let has_enough = set == Set::MemberStates || has_outlasted_absent || self.has_majority(kinship);
+            if chosen.is_empty() && (self.is_accepted || (has_role && has_enough)) {
                 self.complete(set);
             } else if peers.is_empty() {
                 // One reply has the digests of all sets.
@@ -307,7 +318,9 @@ impl CatchUp {
                 Set::Values => self.has_majority(kinship),
                 _ => is_majority(1 + self.consulted[set as usize].len(), kinship.count_present(table)),
             };
-            if (set == Set::Values && self.is_accepted) || (cx.enforces_roles() && has_majority) {
+            if (set == Set::Values && self.is_accepted)
+                || (cx.enforces_roles() && !cx.lacks_own_role() && has_majority)
+            {
                 self.complete(set);
                 let what = if set == Set::Values { "values" } else { "states" };
                 let text = format_args!(
@@ -346,9 +359,7 @@ impl CatchUp {
     }
 
     fn compare_with_rest(&self, kinship: &Kinship) -> Ordering {
-        // New nodes that cannot tell which cluster is theirs must not begin a further one.
-        let is_undecided = !kinship.lineage().is_settled && kinship.foreign().next().is_some();
-        let Some(own) = self.size.filter(|_| !is_undecided) else { return Ordering::Less };
+        let Some(own) = self.size.filter(|_| !kinship.is_undecided()) else { return Ordering::Less };
 
         let consulted = &self.consulted[Set::Values as usize];
         let size = consulted.values().copied().fold(own, usize::max);

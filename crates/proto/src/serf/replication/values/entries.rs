@@ -22,7 +22,8 @@ use crate::serf::trust::TrustError;
 use crate::serf::trust::records::Records;
 use crate::swim::{Host, Instant, Name};
 
-/// How long an entry stays below a floor that covers all keys. Unless its key was deleted, a peer brings a valid one meanwhile.
+/// How long an entry stays below the floor of an older release that covers all keys. Unless its key was deleted, a
+/// peer brings a valid one meanwhile.
 const GRACE: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Debug, Default)]
@@ -88,7 +89,7 @@ impl Entries {
     ) -> Result<(), Merged> {
         check_limits(cx, entry, is_valid(entry), self.is_full(entry, stored))?;
         let records = cx.verifier.as_ref().map(|verifier| &verifier.records);
-        if records.is_some_and(|records| entry.is_covered_by(&records.floor)) {
+        if records.is_some_and(|records| records.covers(entry)) {
             return Err(Merged::Refused);
         }
 
@@ -175,7 +176,7 @@ impl Entries {
         true
     }
 
-    /// Removes the entries of these keys. Returns those that had a value.
+    /// Removes the entries of these keys. Returns the values among them that are not known to be deleted.
     pub(super) fn remove_values(&mut self, cx: &mut Context, keys: &[Name], date: u64) -> Vec<Entry> {
         let mut dropped = Vec::new();
         for key in keys {
@@ -189,21 +190,25 @@ impl Entries {
                 continue;
             }
 
-            cx.stats.values_dropped += 1;
             cx.outbox.push(Event::ValueChanged(key.clone()));
             self.history.add(entry.clone());
             self.history.add(Entry::new(key.clone(), date, 0, None));
-            dropped.push(entry);
+            if !cx.verifier.as_ref().is_some_and(|verifier| verifier.records.has_deleted(&entry)) {
+                cx.stats.values_dropped += 1;
+                dropped.push(entry);
+            }
         }
         dropped
     }
 
     pub(super) fn follow_record(&mut self, cx: &Context, effect: &Effect) {
+        let Some(verifier) = &cx.verifier else { return };
         // No valid value has a signer that was unknown.
-        if effect.is_floor
-            || !(effect.signers.is_empty() || (effect.is_invitation && self.retention.count() == 0))
-        {
-            self.review_values(cx, |entry| effect.is_floor || effect.affects(entry));
+        let is_harmless = effect.signers.is_empty() || (effect.is_invitation && self.retention.count() == 0);
+        if effect.is_collection {
+            self.review_values(cx, |entry| verifier.records.covers(entry));
+        } else if !is_harmless {
+            self.review_values(cx, |entry| effect.affects(entry));
         }
     }
 
@@ -230,9 +235,9 @@ impl Entries {
             }
         } else if !self.store.stand_in(key).is_some_and(admits) {
             self.store.set_visible(&entry.key, false);
-            if entry.is_deleted_by(&verifier.records.floor) {
+            if verifier.records.has_deleted(entry) {
                 self.retention.collect(cx.now(), entry);
-            } else if entry.is_covered_by(&verifier.records.floor) {
+            } else if verifier.records.covers(entry) {
                 self.retention.collect(cx.now() + GRACE, entry);
             } else {
                 self.retention.retain(cx.now(), entry);
@@ -243,12 +248,6 @@ impl Entries {
     /// Takes the collected keys that are due by this time, or else all.
     pub(super) fn take_collected(&mut self, until: Option<Instant>) -> Vec<Name> {
         self.retention.take_collected(until)
-    }
-
-    pub(super) fn collected_deletions(&self) -> Vec<Name> {
-        let deletions =
-            self.store.with_prefix(b"").filter(|entry| entry.value.is_none()).map(|entry| &entry.key);
-        deletions.filter(|key| self.retention.is_collected(key.as_bytes())).cloned().collect()
     }
 
     /// The live values that a peer with these records refuses if it enforces roles.
@@ -267,7 +266,7 @@ pub(crate) fn is_valid(entry: &Entry) -> bool {
 
 /// Whether a node with these records accepts a shared value whose signature, if it has one, is valid.
 fn admits_value(records: &Records, is_enforcing: bool, entry: &Entry) -> bool {
-    !entry.is_covered_by(&records.floor) && (!is_enforcing || authorize_value(records, entry).is_ok())
+    !records.covers(entry) && (!is_enforcing || authorize_value(records, entry).is_ok())
 }
 
 pub(crate) fn authorize_value(records: &Records, entry: &Entry) -> Result<(), TrustError> {

@@ -16,7 +16,7 @@
 //! so that an operator can restore it.
 //!
 //! This file also removes entries for two other reasons: a move to another cluster, and a *collection*, in
-//! which the admin key signs the floor of a cluster with roles.
+//! which the admin key names the deletions that a cluster with roles forgets (`trust/collected.rs`).
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -54,8 +54,6 @@ pub(super) struct UpkeepTimers {
     /// When this node first had a peer.
     joined_at: Option<Instant>,
     was_caught_up: bool,
-    /// The floor of the last collection whose deletions this node has forgotten.
-    forgotten_until: u64,
 }
 
 impl UpkeepTimers {
@@ -242,14 +240,6 @@ impl Values {
     pub(crate) fn drop_collected(&mut self, cx: &mut Context, is_caught_up: bool) -> Option<Removal> {
         let has_just_caught_up = is_caught_up && !mem::replace(&mut self.reviews.was_caught_up, is_caught_up);
         let keys = self.entries.take_collected((!has_just_caught_up).then(|| cx.now()));
-        (!keys.is_empty()).then(|| self.remove_values(cx, &keys, COLLECTED))
-    }
-
-    /// Forgets the collected deletions at once, because no peer has a value that they would still have to hide.
-    pub(crate) fn forget_collected_deletions(&mut self, cx: &mut Context) -> Option<Removal> {
-        let floor = cx.verifier.as_ref()?.records.floor.stamp;
-        let is_new = mem::replace(&mut self.reviews.forgotten_until, floor) != floor;
-        let keys = if is_new { self.entries.collected_deletions() } else { Vec::new() };
         (!keys.is_empty()).then(|| self.remove_values(cx, &keys, COLLECTED))
     }
 

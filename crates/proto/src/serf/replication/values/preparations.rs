@@ -1,11 +1,11 @@
 //! Compares the values with the live peers, before an admin's record takes rights away.
 //!
-//! A revocation, a narrower role or a collection makes some stored values invalid, so the admin's node signs
+//! A revocation, a narrower role or a floor makes some stored values invalid, so the admin's node signs
 //! those again first (`writes/batch/records.rs`). It can only sign the values that it has, and its signatures
 //! must survive if it dies halfway. A *preparation* covers both, by waiting until this node and each live
 //! peer have stored the same values.
 //!
-//! A peer that doesn't agree in time is reported as unconfirmed. That stops a collection unless it's forced,
+//! A peer that doesn't agree in time is reported as unconfirmed. That stops a floor unless it's forced,
 //! but not a revocation, because a stolen machine could otherwise keep its rights by answering slowly.
 
 use alloc::boxed::Box;
@@ -26,7 +26,7 @@ use crate::swim::{CommandId, Instant, Name, Peer};
 /// A comparison ends after this time without progress.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// The same for a collection that would fail then. A slow peer shows no progress while it verifies signatures.
+/// The same for a floor that would fail then. A slow peer shows no progress while it verifies signatures.
 const LONG_PATIENCE: Duration = Duration::from_secs(15);
 
 /// No bucket agrees until the peers have repaired from each other, so it waits a further second for this many entries.
@@ -77,9 +77,9 @@ impl Values {
         // A member that returns meanwhile has not been compared, so the roster counts as it is now.
         peers.extend(self.kinship.first_absent().filter(|_| write.needs_absent).cloned());
 
-        let base = if write.is_collection() && !write.is_forced { LONG_PATIENCE } else { PATIENCE };
+        let base = if write.is_floor() && !write.is_forced { LONG_PATIENCE } else { PATIENCE };
         let patience = base + Duration::from_secs((index.len() / ENTRIES_PER_SECOND) as u64);
-        let end = (!write.is_collection()).then(|| cx.now() + TIME_MAX);
+        let end = (!write.is_floor()).then(|| cx.now() + TIME_MAX);
         self.preparations.push(Preparation { command, comparison, write, peers, patience, end });
     }
 

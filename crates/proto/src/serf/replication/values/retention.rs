@@ -6,7 +6,7 @@
 //! lose data, and offering them to peers would keep the digests different for ever.
 //!
 //! So such a value is *retained*: it stays readable on this node, but is left out of the digest and of
-//! repairs, until an admin signs it or a write replaces it. A value that a signed floor covers is *collected*
+//! repairs, until an admin signs it or a write replaces it. A value that a collection has ended is *collected*
 //! instead. It's hidden from peers in the same way, but only until it's due to be dropped.
 
 use alloc::vec::Vec;

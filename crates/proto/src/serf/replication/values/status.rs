@@ -86,8 +86,9 @@ impl Values {
         let verifier = cx.verifier.as_ref();
         let of_admin =
             verifier.filter(|it| it.is_enforcing()).map(|verifier| verifier.credential().cluster());
-        let floor =
-            verifier.map_or(0, |verifier| verifier.records.floor.forgotten_until()).max(lineage.floor);
+        let floor = verifier
+            .map_or(0, |it| it.records.floor.forgotten_until().max(it.records.collected.latest_stamp()))
+            .max(lineage.floor);
 
         Status {
             is_confirmed,
@@ -97,6 +98,7 @@ impl Values {
             lag,
             cluster: of_admin.or_else(|| lineage.is_settled.then_some(lineage.cluster)),
             foreign: self.live_foreign(table).cloned().collect(),
+            foreign_cluster: self.kinship.foreign_cluster(),
             is_apart: self.kinship.is_apart() && self.live_foreign(table).next().is_some(),
             keys: usage.keys,
             bytes: usage.bytes,

@@ -39,7 +39,7 @@ pub(crate) struct Storage {
     replaced_bytes: usize,
     /// `Some` if the disk has entries that the node has removed, with the values among them.
     dropped: Option<Vec<Entry>>,
-    /// Whether the disk may lack records. They are few, so an addition has all of them.
+    /// Whether the disk may lack records. They rarely change, so an addition has all of them.
     lacks_records: bool,
     writing: Option<RunningWrite>,
     is_complete: bool,

@@ -237,7 +237,10 @@ impl Confirmation {
     fn send(self, cx: &mut Context, sets: &Sets) {
         let (stamp, age) = match sets.values.store().get(self.key.as_bytes()) {
             Some(entry) => (entry.stamp, sets.values.entries().arrivals().age(cx.now(), entry)),
-            None => (self.floor.max(cx.values_header.floor).saturating_add(1), Duration::MAX),
+            None => {
+                let floor = self.floor.max(cx.values_header.floor).max(cx.collected_floor(&self.key));
+                (floor.saturating_add(1), Duration::MAX)
+            }
         };
         let version = Copied { stamp, age: u64::try_from(age.as_micros()).unwrap_or(u64::MAX) };
         let message = encode(cx, Kind::Copied, self.id, Set::Values, &version);

@@ -165,7 +165,8 @@ impl Batch {
 
     fn stamp_and_insert(&mut self, cx: &Context, sets: &Sets, mut entry: Entry, above: u64) -> Entry {
         let previous = self.current(sets, &entry.key);
-        let above = previous.map_or(0, |previous| previous.stamp).max(above).max(self.stamping.floor);
+        let above =
+            previous.map_or(0, |previous| previous.stamp).max(above).max(self.floor_of(cx, &entry.key));
         entry.stamp = value_stamp(self.stamping.date, above);
 
         // A renewed deletion may have another writer, for which this node cannot sign.
@@ -176,6 +177,11 @@ impl Batch {
             cx.verifier.as_ref().map(|verifier| verifier.sign_entry(Set::Values as u8, &entry, &[]));
         self.insert(sets, entry.clone());
         entry
+    }
+
+    /// The stamp that a write must exceed, because the key may have a forgotten deletion up to it.
+    fn floor_of(&self, cx: &Context, key: &Name) -> u64 {
+        cx.collected_floor(key).max(self.stamping.floor)
     }
 
     fn insert(&mut self, sets: &Sets, entry: Entry) {

@@ -81,8 +81,8 @@ impl Batch {
             return Err(TrustError::Outdated);
         }
 
-        // Only a collection destroys anything, so only a collection needs all live peers.
-        if let Some(peer) = write.unconfirmed.clone().filter(|_| write.is_collection() && !write.is_forced) {
+        // Only a floor can cover values, so only a floor needs all live peers.
+        if let Some(peer) = write.unconfirmed.clone().filter(|_| write.is_floor() && !write.is_forced) {
             return Err(TrustError::NotAgreed(peer));
         }
         self.records.push(record);
@@ -113,7 +113,8 @@ impl Batch {
             }
             check_room(self.usage, current, &entry, CEILING_FACTOR)?;
 
-            let above = current.map_or(0, |current| current.stamp).max(new_floor).max(self.stamping.floor);
+            let above =
+                current.map_or(0, |current| current.stamp).max(new_floor).max(self.floor_of(cx, &entry.key));
             let signed = entry.signed_again(verifier.credential(), Set::Values as u8, above);
             write.keys.extend(signed.value.is_some().then(|| signed.key.clone()));
             self.insert(sets, signed);
@@ -131,7 +132,9 @@ impl Batch {
             && let Some(record) = records.pop()
         {
             let entry = Entry::of_record(&record);
-            if matches!(record.content(), Some(Content::Floor(_))) || !sets.records.store().is_news(&entry) {
+            if matches!(record.content(), Some(Content::Floor(_) | Content::Collection(_)))
+                || !sets.records.store().is_news(&entry)
+            {
                 continue;
             }
             if let Err(error) = check_record(verifier.credential(), &entry) {
@@ -151,7 +154,7 @@ impl Batch {
 /// The entries that need a new signature because of the record, also if an earlier attempt has published it.
 fn find_affected(verifier: &Verifier, sets: &Sets, write: &RecordWrite) -> Vec<Entry> {
     let Some(content) = write.content().filter(|_| write.signs_values()) else { return Vec::new() };
-    let is_collection = write.is_collection();
+    let is_floor = write.is_floor();
     let mut after = verifier.records.clone();
     let signers = after.apply(content);
 
@@ -161,7 +164,7 @@ fn find_affected(verifier: &Verifier, sets: &Sets, write: &RecordWrite) -> Vec<E
         let is_refused = || authorize_value(&after, entry).is_err();
         if retention.is_collected(key) {
             false
-        } else if !is_collection {
+        } else if !is_floor {
             let is_of_signer = entry.proof.as_ref().is_some_and(|proof| signers.contains(&proof.signer()));
             verifier.is_enforcing() && is_of_signer && is_refused()
         } else if retention.is_retained(key) {
@@ -170,7 +173,7 @@ fn find_affected(verifier: &Verifier, sets: &Sets, write: &RecordWrite) -> Vec<E
             // Version 0.2 ends the values of all keys at the floor.
             entry.stamp <= after.floor.stamp || is_refused()
         } else {
-            !entry.is_covered_by(&after.floor) && is_refused()
+            !after.covers(entry) && is_refused()
         }
     };
     sets.values.store().with_prefix(b"").filter(is_affected).cloned().collect()
