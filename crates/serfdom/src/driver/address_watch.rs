@@ -1,7 +1,8 @@
 //! Follows the address of the host, for a node that has chosen its address itself.
 //!
-//! A node keeps an address for as long as it works. It moves if the host has lost the address, or if no member has ever
-//! reached it there. The check runs when the driver is awake anyway, so it costs a cluster at rest no wake-up.
+//! The right address is one at which members have reached the node. It keeps such an address, and returns to it after a
+//! gap. While it has none, it tries the one from which its host would send to the cluster, until a member gets through.
+//! The check runs when the driver is awake anyway, so it costs a cluster at rest no wake-up.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -40,13 +41,15 @@ pub(crate) enum Choice {
 /// What the watch needs to know of the protocol's state.
 pub(super) struct Reachability {
     contact: Option<IpAddr>,
+    is_reached: bool,
+    /// Whether members have had the time to reach the address, and haven't.
     is_unreached: bool,
 }
 
 impl Reachability {
     pub(super) fn of(gossip: &Gossip) -> Self {
-        let contact = gossip.last_contact().and_then(|peer| peer.host.ip());
-        Self { contact, is_unreached: gossip.is_unreached() }
+        let contact = gossip.last_contact().and_then(|peer| peer.host.ip()).filter(|ip| !ip.is_loopback());
+        Self { contact, is_reached: gossip.is_reached(), is_unreached: gossip.is_unreached() }
     }
 }
 
@@ -55,9 +58,10 @@ pub(crate) struct AddressWatch {
     choice: Choice,
     addresses: Arc<Mutex<Addresses>>,
     ip: IpAddr,
-    /// The interface of the node's address. The node uses another one only while this one has no address.
-    home: String,
-    is_away: bool,
+    /// The interface of the node's address.
+    interface: String,
+    /// The address that worked until the host lost it.
+    former: Option<IpAddr>,
     checked_at: Instant,
     idle_interval: Duration,
 }
@@ -76,10 +80,10 @@ impl AddressWatch {
             return None;
         }
 
-        let home = host_addresses::list().ok()?.into_iter().find(|it| it.ip == ip)?.interface;
+        let interface = host_addresses::list().ok()?.into_iter().find(|it| it.ip == ip)?.interface;
         let idle_interval = IDLE_INTERVAL.max(gossip.probe_interval.saturating_mul(2));
         let node = gossip.name.clone();
-        Some(Self { node, choice, addresses, ip, home, is_away: false, checked_at: now, idle_interval })
+        Some(Self { node, choice, addresses, ip, interface, former: None, checked_at: now, idle_interval })
     }
 
     /// When the driver must wake for the next check, unless something else has woken it before.
@@ -101,9 +105,11 @@ impl AddressWatch {
         self.checked_at = now;
 
         // This is far cheaper than listing the interfaces of a host with many containers.
-        let is_plainly_there = source_for(self.ip) == Some(self.ip);
-        let wants_other = matches!(self.choice, Choice::Wildcard) && (self.is_away || peers.is_unreached);
-        if is_plainly_there && !wants_other {
+        let is_on_host = |ip: IpAddr| source_for(ip) == Some(ip);
+        let is_plainly_there = is_on_host(self.ip);
+        let may_move = !matches!(self.choice, Choice::Configured)
+            && (peers.is_unreached || self.former.is_some_and(is_on_host));
+        if is_plainly_there && !may_move {
             return self.set_lost(false);
         }
 
@@ -112,7 +118,7 @@ impl AddressWatch {
         let source = peers.contact.and_then(source_for);
         let next = self.next_address(&all, is_there, peers, source).filter(|next| next.ip != self.ip);
 
-        let has_moved = next.is_some_and(|next| self.move_to(next, is_there, announce));
+        let has_moved = next.is_some_and(|next| self.move_to(next, is_there, peers, announce));
         self.set_lost(!is_there && !has_moved);
     }
 
@@ -124,34 +130,44 @@ impl AddressWatch {
         peers: &Reachability,
         source: Option<IpAddr>,
     ) -> Option<&'a HostAddress> {
-        let at_home = || {
-            // A public address would not have been chosen at the start either.
-            let is_alike = |it: &HostAddress| advertise::is_private(it.ip) || !advertise::is_private(self.ip);
-            lasting_on(all, &self.home, self.ip).filter(|it| is_alike(it) || source == Some(it.ip))
+        // A default route also leads to private networks that it can't reach, so it is no reason to go public.
+        let is_allowed = |it: &&HostAddress| {
+            let fits_choice = match self.choice {
+                Choice::Configured => false,
+                Choice::Wildcard => true,
+                Choice::Interface { .. } => it.interface == self.interface,
+            };
+            fits_choice
+                && it.is_routable()
+                && (advertise::is_private(it.ip) || !advertise::is_private(self.ip))
         };
+        let find = |ip: Option<IpAddr>| all.iter().filter(is_allowed).find(|it| Some(it.ip) == ip);
+
+        // A member on this host reaches any of its addresses, and shows no way to the others.
+        let has_remote_peer = source != peers.contact;
         let towards_peers = || {
-            let source = all.iter().find(|it| Some(it.ip) == source && it.is_routable())?;
+            let source = find(source).filter(|_| has_remote_peer && (!is_there || peers.is_unreached))?;
             if source.expires { lasting_on(all, &source.interface, source.ip) } else { Some(source) }
         };
-        // Peers could not reach a bridge, and a move there would only have to be undone.
+        // Without a peer to follow, or with a fixed interface, the node chooses much as it did at its start.
         let as_at_start = || {
-            let ip = advertise::best_private_ip(all).filter(|_| peers.contact.is_none())?;
-            all.iter().find(|it| it.ip == ip && !it.is_on_container_bridge())
+            if is_there || (has_remote_peer && matches!(self.choice, Choice::Wildcard)) {
+                return None;
+            }
+            let best = || {
+                find(advertise::best_private_ip(all))
+                    .filter(|it| peers.contact.is_none() && !it.is_on_container_bridge())
+            };
+            lasting_on(all, &self.interface, self.ip).filter(is_allowed).or_else(best)
         };
-
-        match self.choice {
-            Choice::Interface { .. } if !is_there => lasting_on(all, &self.home, self.ip),
-            Choice::Wildcard if !is_there => at_home().or_else(towards_peers).or_else(as_at_start),
-            Choice::Wildcard if self.is_away => at_home(),
-            Choice::Wildcard if peers.is_unreached => towards_peers(),
-            _ => None,
-        }
+        find(self.former).or_else(towards_peers).or_else(as_at_start)
     }
 
     fn move_to(
         &mut self,
         next: &HostAddress,
         is_there: bool,
+        peers: &Reachability,
         announce: &mut dyn FnMut(Address) -> bool,
     ) -> bool {
         let port = self.addresses.lock().advertised.port;
@@ -176,18 +192,20 @@ impl AddressWatch {
             self.addresses.lock().advertised = address;
         }
 
-        let reason = match (is_there, self.is_away) {
-            (false, _) => "this machine no longer has the old one",
-            (true, true) => "its usual interface has an address again",
-            (true, false) => "no member could reach the old one",
+        let reason = if self.former.take_if(|former| *former == next.ip).is_some() {
+            "this machine has its earlier one again"
+        } else if is_there {
+            "no member could reach the old one"
+        } else {
+            if peers.is_reached || self.former.is_none() {
+                self.former = Some(self.ip);
+            }
+            "this machine no longer has the old one"
         };
         let (node, old, new) = (&self.node, self.ip, next.ip);
         log::warn!(target: "serf", "this node has a new address, because {reason}: node={node} old={old} new={new}");
 
-        if is_there {
-            self.home.clone_from(&next.interface);
-        }
-        self.is_away = next.interface != self.home;
+        self.interface.clone_from(&next.interface);
         self.ip = next.ip;
         true
     }
@@ -220,50 +238,78 @@ fn lasting_on<'a>(all: &'a [HostAddress], interface: &str, like: IpAddr) -> Opti
 mod tests {
     use super::*;
 
-    /// The next address of a node at 10.0.0.3 on eth0. `source` leads to its peers.
-    fn next(choice: Choice, host: &[&str], source: Option<&str>, is_unreached: bool) -> Option<String> {
-        let ip: IpAddr = "10.0.0.3".parse().unwrap();
-        let bound = SocketAddr::new(ip, 7946);
-        let watch = AddressWatch {
+    /// A node at 10.0.0.3 on eth0.
+    fn watch(choice: Choice) -> AddressWatch {
+        let bound = SocketAddr::from(([10, 0, 0, 3], 7946));
+        AddressWatch {
             node: "n".into(),
             choice,
             addresses: Arc::new(Mutex::new(Addresses { bound, advertised: bound.into(), lost: None })),
-            ip,
-            home: "eth0".into(),
-            is_away: false,
+            ip: bound.ip(),
+            interface: "eth0".into(),
+            former: None,
             checked_at: Instant::ZERO,
             idle_interval: IDLE_INTERVAL,
-        };
+        }
+    }
 
+    /// Checks a host with these addresses, of which `source` leads to the peers. Returns the node's address afterwards.
+    fn check(watch: &mut AddressWatch, host: &[&str], source: Option<&str>, is_reached: bool) -> String {
         let all: Vec<_> = host.iter().map(|text| HostAddress::parse(text)).collect();
-        let peers = Reachability { contact: "10.9.9.9".parse().ok(), is_unreached };
-        let is_there = all.iter().any(|it| it.ip == ip);
-        let source = source.map(|text| text.parse().unwrap());
-        watch.next_address(&all, is_there, &peers, source).map(|it| it.ip.to_string())
+        let peers = Reachability { contact: "10.9.9.9".parse().ok(), is_reached, is_unreached: !is_reached };
+        let is_there = all.iter().any(|it| it.ip == watch.ip);
+
+        let next = watch.next_address(&all, is_there, &peers, source.map(|text| text.parse().unwrap()));
+        if let Some(next) = next.filter(|next| next.ip != watch.ip) {
+            assert!(watch.move_to(next, is_there, &peers, &mut |_| true));
+        }
+        watch.ip.to_string()
     }
 
     #[test]
-    fn lost_address_is_replaced_on_its_interface_or_else_towards_the_peers() {
+    fn lost_address_is_replaced_only_by_a_private_one_that_leads_to_the_peers() {
         for (host, source, expected) in [
-            (&["eth1 10.1.0.3", "eth0 10.0.0.33"][..], Some("10.1.0.3"), Some("10.0.0.33")),
-            (&["eth1 10.1.0.3", "eth0 fd00::3"], Some("10.1.0.3"), Some("10.1.0.3")),
-            (&["docker0 172.17.0.1", "wg0 10.8.0.3", "eth0 169.254.0.3"], None, None),
-            (&["eth0 198.51.100.3"], None, None),
-            (&["eth0 198.51.100.3"], Some("198.51.100.3"), Some("198.51.100.3")),
+            (&["eth1 10.1.0.3", "eth0 10.0.0.33"][..], Some("10.0.0.33"), "10.0.0.33"),
+            (&["eth1 10.1.0.3", "eth0 192.168.0.3"], Some("10.1.0.3"), "10.1.0.3"),
+            (&["eth0 192.168.0.3"], None, "10.0.0.3"),
+            (&["docker0 172.17.0.1", "wg0 10.8.0.3", "eth0 169.254.0.3"], None, "10.0.0.3"),
+            (&["eth0 198.51.100.3"], Some("198.51.100.3"), "10.0.0.3"),
         ] {
-            assert_eq!(next(Choice::Wildcard, host, source, false).as_deref(), expected, "{host:?}");
+            assert_eq!(check(&mut watch(Choice::Wildcard), host, source, true), expected, "{host:?}");
         }
     }
 
     #[test]
     fn address_that_exists_is_only_given_up_if_no_member_has_reached_it() {
-        let host = ["eth0 10.0.0.3 default", "eth1 fd00::aa temporary", "eth1 fd00::3"];
-        assert_eq!(next(Choice::Wildcard, &host, Some("fd00::aa"), false), None);
-        assert_eq!(next(Choice::Wildcard, &host, Some("fd00::aa"), true).as_deref(), Some("fd00::3"));
+        let (watch, host) = (
+            &mut watch(Choice::Wildcard),
+            ["eth0 10.0.0.3 default", "eth1 fd00::aa temporary", "eth1 fd00::3"],
+        );
+        assert_eq!(check(watch, &host, Some("fd00::aa"), true), "10.0.0.3");
+        assert_eq!(check(watch, &host, Some("fd00::aa"), false), "fd00::3");
+    }
+
+    #[test]
+    fn node_returns_from_a_failover_address_even_if_that_works() {
+        let watch = &mut watch(Choice::Wildcard);
+        assert_eq!(check(watch, &["eth0 10.0.0.100"], Some("10.0.0.100"), true), "10.0.0.100");
+        assert_eq!(check(watch, &["eth0 10.0.0.100", "eth0 10.0.0.3"], Some("10.0.0.100"), true), "10.0.0.3");
+        assert_eq!(watch.former, None);
+    }
+
+    #[test]
+    fn address_that_never_worked_is_not_returned_to() {
+        let watch = &mut watch(Choice::Wildcard);
+        assert_eq!(check(watch, &["eth0 192.168.1.5"], Some("192.168.1.5"), true), "192.168.1.5");
+        assert_eq!(check(watch, &["wg0 10.8.0.3"], Some("10.8.0.3"), false), "10.8.0.3");
+        assert_eq!(check(watch, &["eth0 192.168.1.5", "wg0 10.8.0.3"], Some("10.8.0.3"), true), "10.8.0.3");
     }
 
     #[test]
     fn configured_address_is_never_replaced() {
-        assert_eq!(next(Choice::Configured, &["eth0 10.0.0.33"], Some("10.0.0.33"), true), None);
+        assert_eq!(
+            check(&mut watch(Choice::Configured), &["eth0 10.0.0.33"], Some("10.0.0.33"), false),
+            "10.0.0.3"
+        );
     }
 }

@@ -25,6 +25,7 @@ use serfdom_agent::command_line::{SignalKind, listen_for};
 use serfdom_client::remote::problems::ContainerReport;
 use serfdom_client::remote::{CallError, health, members};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use self::engine::Engine;
 use self::inventory::Inventory;
@@ -71,6 +72,8 @@ pub(crate) const COMMAND: Command = Command {
 
 /// Time between two comparisons with the agent while no container changes, and between attempts to reach it.
 const AGENT_INTERVAL: Duration = Duration::from_millis(500);
+/// How often the node's address is read again. The checks of a port on all interfaces dial it, and it can change.
+const ADDRESS_INTERVAL: Duration = Duration::from_secs(3);
 /// The shortest `-ttl` leaves room for a late report.
 const TTL_MIN: Duration = Duration::from_secs(2);
 const TTL_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -193,8 +196,8 @@ impl Watcher {
 
     /// Keeps the services of the agent current until the connection fails.
     async fn serve(&mut self, agent: &Client, out: &mut Output) -> Result {
-        let node = node_address(agent).await?;
         let mut reporter = Reporter::default();
+        let (mut node, mut asked_at) = (node_address(agent).await?, Instant::now());
         self.registrar.forget_registrations();
         loop {
             let plan = Plan::new(&self.inventory.borrow_and_update(), node);
@@ -205,7 +208,12 @@ impl Watcher {
                 self.outage.end("connected to the agent again");
                 reporter.report(agent, self.report(&plan)).await;
 
-                if timeout(AGENT_INTERVAL, self.inventory.changed()).await.is_ok() {
+                let has_changed = timeout(AGENT_INTERVAL, self.inventory.changed()).await.is_ok();
+                let planned_for = node;
+                if asked_at.elapsed() >= ADDRESS_INTERVAL {
+                    (node, asked_at) = (node_address(agent).await?, Instant::now());
+                }
+                if has_changed || node != planned_for {
                     break;
                 }
             }
