@@ -157,11 +157,13 @@ pub mod services {
 #[cfg(feature = "services")]
 pub mod internal {
     pub use crate::node::serf::calls::split;
-    pub use crate::node::serf::files::former_name;
+    pub use crate::node::serf::files::{former_name, last_owner};
     pub use crate::node::serf::services::finder::apply_update;
     pub use crate::node::serf::services::watch::WatchWriter;
     #[cfg(feature = "trust")]
     pub use crate::node::serf::{calls::authorize_call, rotation};
+    #[cfg(feature = "services")]
+    pub use crate::store::state::LastOwner;
 }
 
 /// The protocol without I/O: settings of the gossip layer, limits, network coordinates, message formats.

@@ -45,7 +45,7 @@ use serfdom_proto::serf::state::{Entry, Write};
 pub use serfdom_proto::serf::trust::{
     AdminKey, Credential, Invitation, Right, Role, Status, TrustError, VerifiedMember,
 };
-use serfdom_proto::serf::trust::{Record, Signatures};
+use serfdom_proto::serf::trust::{Record, Room, Signatures};
 use serfdom_proto::serf::{Command, Failure, Node, Outcome, UserEvent};
 use serfdom_proto::swim::Name;
 use zeroize::Zeroizing;
@@ -216,32 +216,35 @@ impl Trust<'_> {
         self.add_record(admin.revoke(invitation)).await
     }
 
-    /// Frees the room of the deletions that are older than their retention, and signs the values of this node that lack a
-    /// valid signature. Whenever the forgotten keys add up to more than 4,000, a member that is down can lose its equally
-    /// old writes.
+    /// Signs the values of this node that lack a valid signature, and returns their keys. Then it frees the room of the
+    /// deletions that are older than their retention. No other key is affected, so members may be away.
     ///
     /// # Errors
-    /// Those of [`Trust::define_role`], or a live member has not confirmed that it has the same values.
-    /// [`Trust::force_collect`] does not need that.
+    /// Those of [`Trust::define_role`], or a member runs a release before 0.4.
     ///
     /// # Cancel safety
     /// If you drop the future, the change may still take effect. It is safe to repeat.
     pub async fn collect(self, admin: &AdminKey) -> Result<Vec<String>, Error> {
-        let (stamp, keys) = self.plan_collection(&self.required_status()?);
-        self.add_record(admin.collect(stamp, &keys)).await
+        let until = self.next_floor(&self.required_status()?);
+        let (stamp, keys) = self.current_floor();
+        let signed = self.write(Write::record_with(admin.collect(stamp, &keys), None, true)).await?;
+
+        while let Some((number, deletions)) = self.plan_forgetting(until)? {
+            self.add_record(admin.forget(number, &deletions)).await?;
+        }
+        Ok(signed)
     }
 
-    /// Like [`Trust::collect`], but goes ahead when a live member does not confirm its values. That member then runs the same
-    /// risk as one that is down.
+    /// The same as [`Trust::collect`].
     ///
     /// # Errors
-    /// Those of [`Trust::define_role`].
+    /// Those of [`Trust::collect`].
     ///
     /// # Cancel safety
     /// If you drop the future, the change may still take effect. It is safe to repeat.
+    #[deprecated(since = "0.4.0", note = "`collect` no longer needs any member's confirmation")]
     pub async fn force_collect(self, admin: &AdminKey) -> Result<Vec<String>, Error> {
-        let (stamp, keys) = self.plan_collection(&self.required_status()?);
-        self.write(Write::record_with(admin.collect(stamp, &keys), None, true)).await
+        self.collect(admin).await
     }
 
     fn required_status(self) -> Result<Status, Error> {
@@ -260,13 +263,28 @@ impl Trust<'_> {
         self.driver.read(Node::settled_records_digest)
     }
 
-    /// All records but the floor.
+    /// See [`Node::records`].
     #[doc(hidden)]
     pub fn records(self) -> Vec<Record> {
         self.driver.read(Node::records)
     }
 
-    /// The arguments of [`AdminKey::collect`] for the next collection.
+    /// See [`Node::current_floor`].
+    #[doc(hidden)]
+    pub fn current_floor(self) -> (u64, Vec<u8>) {
+        self.driver.read(Node::current_floor).unwrap_or_default()
+    }
+
+    /// See [`Node::plan_forgetting`].
+    ///
+    /// # Errors
+    /// Those of that function.
+    #[doc(hidden)]
+    pub fn plan_forgetting(self, until: u64) -> Result<Option<(u64, Vec<u8>)>, Error> {
+        self.driver.read(|node| node.plan_forgetting(until, Room::default())).map_err(failed)
+    }
+
+    /// See [`Node::plan_collection`]. The stamp is 0 if there is no plan.
     #[doc(hidden)]
     pub fn plan_collection(self, status: &Status) -> (u64, Vec<u8>) {
         let until = self.next_floor(status);
@@ -285,7 +303,7 @@ impl Trust<'_> {
         date_of(self.seeded_date.unwrap_or_else(SystemTime::now)).max(status.role_stamp + 1)
     }
 
-    /// The floor for the next collection.
+    /// The stamp up to which the next collection forgets deletions.
     #[doc(hidden)]
     pub fn next_floor(self, status: &Status) -> u64 {
         let retention = self.driver.read(|node| node.config().deletion_retention);

@@ -9,6 +9,8 @@ use crate::text::{list, logged_name};
 /// The key in the section `serf` of `serf info` that exists only while templates must wait for the values.
 pub const UNCONFIRMED_KEY: &str = "values_unconfirmed";
 
+const NAMED_MAX: usize = 10;
+
 /// The commands that end the wait.
 pub const WAYS_OUT: &str = "start the members that are down, remove lost ones with `serf \
     force-leave NAME`, or continue with this node's values with `serf kv accept`";
@@ -47,6 +49,15 @@ pub fn describe_awaited(awaited: &[String]) -> String {
         return "a peer with the values".to_owned();
     }
     list(awaited.iter().map(|name| logged_name(name.as_bytes())))
+}
+
+/// Some of these members as words, and how many more there are.
+pub fn first_names(names: &[Name]) -> String {
+    let shown = list(names.iter().take(NAMED_MAX).map(|name| logged_name(name.as_bytes())));
+    match names.len().saturating_sub(NAMED_MAX) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
 }
 
 /// The absent members that are not among the failed ones of `serf members`, because they were lost before its start.

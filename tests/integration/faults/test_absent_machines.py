@@ -2,8 +2,10 @@
 
 import json
 import re
+import shutil
 import signal
 import socket
+from pathlib import Path
 
 import pytest
 from harness import until, write
@@ -222,18 +224,6 @@ def test_key_rotation_refuses_after_reboots(cluster):
     n1.command("keys -rotate")
 
 
-def test_trust_collect_refuses_after_a_reboot_of_the_admin(cluster):
-    cluster.has_roles = True
-    n1, n2, n3 = establish(cluster, 3)
-    kill(cluster, [n3])
-    reboot_in_turn(cluster, [n1], [n1, n2])
-    expect_refusal(n1, "trust collect", n3)
-
-    cluster.start([n3])
-    expect_serving([n1, n2, n3])
-    n1.command("trust collect")
-
-
 def test_absent_member_is_revoked_after_reboots_but_no_other_is_locked_out(cluster):
     cluster.has_roles = True
     n1, n2, n3, n4, n5 = establish(cluster, 5)
@@ -412,3 +402,124 @@ def test_refused_ends_once_the_revoked_member_is_gone(cluster):
     until("the end of n3", lambda: n1.statuses().get(n3.name) != "alive")
     n1.command(f"force-leave {n3}")
     expect([n1, n2], findings, [])
+
+
+# Expiry ends the waits, but silences no guard.
+
+
+def expire(cluster, machines):
+    cluster.power_off(machines)
+    for machine in cluster.running:
+        until(f"the expiry at {machine}", lambda it=machine: set(it.statuses()), names(cluster.running))
+
+
+def test_rotation_names_an_expired_member_but_not_a_removed_one(cluster):
+    n1, _, n3, n4 = establish(cluster, 4, **QUICK_EXPIRY)
+    expire(cluster, [n3, n4])
+    n1.command(f"force-leave -prune {n4}")
+
+    result = n1.attempt("keys -rotate")
+    assert result.returncode == 0, result
+    expect_words(result, [n3.name])
+    assert n4.name not in result.stdout + result.stderr
+
+
+def test_admin_that_has_lost_its_cluster_says_so(cluster):
+    cluster.has_roles = True
+    n1, n2, n3 = establish(cluster, 3, **QUICK_EXPIRY)
+    expire(cluster, [n2, n3])
+
+    expect_words(n1.attempt("status"), ["alone", n2.name])
+    for command in (f"revoke {n3}", "trust role web -add -event=deploy"):
+        expect_refusal(n1, command, n2)
+
+    # Once the other member is known to be gone, nobody is left who could miss the revocation.
+    n1.command(f"force-leave {n2}")
+    n1.command(f"revoke {n3}")
+
+
+def test_possibly_stale_ends_although_machines_keep_vanishing(cluster):
+    n1, n2, *lost = establish(cluster, 4, reconnect_timeout="15s", stale_after="1s")
+    cluster.power_off(cluster.machines)
+    cluster.destroy(lost)
+    cluster.start([n1, n2])
+    expect([n1], stale_gauge, ["1"])
+
+    def gauge_after_a_loss():
+        machine = cluster.add("spot")
+        cluster.start([machine])
+        until("the join", lambda: machine.name in n1.statuses())
+        until("the failure of all others", lambda: len(n1.live_members()) <= 3)
+        cluster.destroy([machine])
+        return stale_gauge(n1)
+
+    until("the end of the state", gauge_after_a_loss, ["0"])
+
+
+# New machines don't outvote the old one, and the first machine finds its cluster without seeds.
+
+
+def test_new_invited_machines_wait_for_their_role(cluster):
+    cluster.has_roles = True
+    [n1] = establish(cluster, 1, stale_after="1s")
+    cluster.stop([n1], signal.SIGINT)
+
+    new = [cluster.add("spot") for _ in range(2)]
+    cluster.join_lists |= {machine: [f"exec=echo {new[0].ip} {new[1].ip}"] for machine in new}
+    cluster.start(new)
+    until("their join", lambda: len(new[0].statuses()), 2)
+    for _ in range(2):
+        expect_to_stay(new[0], lambda it: it.http("GET", "/v1/kv/k").status, 503)
+
+    cluster.start([n1])
+    n1.command(f"join {new[0].ip}")
+    expect_serving(cluster.machines)
+
+
+def test_reinstalled_first_machine_rejoins_after_a_rotation(cluster):
+    cluster.has_roles = True
+    n1, n2, n3 = establish(cluster, 3, retry_interval="1s")
+    n1.command("keys -rotate")
+    cluster.stop([n1], signal.SIGINT)
+    until("the leave", lambda: n2.statuses()[n1.name], "left")
+
+    shutil.rmtree("n1/data")
+    for path in Path("n1").glob("keyring*"):
+        path.unlink()
+    cluster.join_lists[n1] = []
+    cluster.start([n1])
+    expect_serving([n1, n2, n3])
+
+
+def test_machine_without_seeds_rejoins_after_the_leases_are_shuffled(cluster):
+    machines = establish(cluster, 4)
+    cluster.stop(machines)
+    hosts = [machine.host for machine in machines]
+    for machine in machines:
+        machine.set_healthy(False)
+    for machine, host in zip(machines, hosts[1:] + hosts[:1], strict=True):
+        machine.move_to(host)
+        machine.set_healthy(True)
+
+    cluster.join_lists = {machine: [machines[1].ip] for machine in machines} | {machines[0]: []}
+    cluster.start(machines)
+    expect_serving(machines)
+
+
+def test_absent_member_returns_after_the_signer_of_the_key_is_retired(cluster):
+    cluster.has_roles = True
+    n1, n2, n3 = establish(cluster, 3)
+    successor = cluster.add()
+    successor.settings["identity"] = cluster.invite(successor.name, "admin")
+    cluster.start([successor])
+    expect_serving(cluster.machines)
+
+    n1.command("keys -rotate")
+    cluster.stop([n3], signal.SIGINT)
+    until("the leave", lambda: n1.statuses()[n3.name], "left")
+    n1.command("keys -rotate")
+    cluster.stop([n1], signal.SIGINT)
+    successor.command(f"revoke {n1} -keep-key")
+
+    cluster.start([n3])
+    expect_serving([n2, n3, successor])

@@ -14,7 +14,7 @@ from testbed.cases import (
     failed_members,
 )
 from testbed.machine import Machine
-from testbed.network import CLONE_NEWNS, ip, system_call
+from testbed.network import CLONE_NEWNS, ROUTER, ip, system_call
 
 pytestmark = [pytest.mark.faults, pytest.mark.membership]
 
@@ -38,6 +38,10 @@ def finding_codes(machine):
     report = json.loads(machine.attempt("doctor -format=json").stdout)
     # A busy test machine causes `overloaded`.
     return {it["code"] for it in report["findings"]} - {"overloaded"}
+
+
+def problem_codes(machine):
+    return {it["code"] for it in json.loads(machine.attempt("status -format=json").stdout)["problem_list"]}
 
 
 def expect_agreement(cluster):
@@ -119,6 +123,29 @@ def test_gap_between_leases_does_not_move_the_agent_to_a_bridge(cluster):
     assert "address-gone" not in finding_codes(machine)
 
 
+@pytest.mark.parametrize("settings", [{}, {"interface": "eth0"}])
+def test_agent_returns_after_a_gap_from_an_address_that_leads_nowhere(cluster, settings):
+    machine = form(cluster, WILDCARD | settings)
+    with machine.host.inside():
+        ip("address add 192.168.50.3/24 dev eth0", f"address delete {machine.ip}/32 dev eth0")
+    expect([machine], own_address, ["192.168.50.3:7946"])
+
+    with machine.host.inside():
+        ip(f"address add {machine.ip}/32 dev eth0", f"route replace 10.77.0.0/16 via {ROUTER} dev eth0 onlink src {machine.ip}")
+    expect([machine], own_address, [f"{machine.ip}:7946"])
+    expect_agreement(cluster)
+
+
+def test_gap_does_not_move_the_agent_to_its_public_address(cluster):
+    machine = form(cluster, WILDCARD)
+    with machine.host.inside():
+        ip(f"address delete {machine.ip}/32 dev eth0", "route flush table main")
+    add_interface(machine.host, "public0", "198.51.100.3/24", is_default=True)
+
+    until("the finding", lambda: "address-gone" in finding_codes(machine))
+    expect_to_stay(machine, own_address, [f"{machine.ip}:7946"])
+
+
 def test_loss_of_a_configured_address_is_named(cluster):
     machine = form(cluster, {})
     cluster.renew_lease(machine)
@@ -195,7 +222,7 @@ def test_clone_neither_announces_nor_removes_its_original(cluster):
     expect_to_stay(cluster.admin, failed_members, {original.name})
 
 
-def test_clone_with_an_outdated_key_gives_up_the_registrations_and_the_drain(cluster):
+def test_clone_with_an_outdated_key_sets_the_registrations_aside_and_stays_drained(cluster):
     original = with_database(cluster)
     original.command("drain on")
     clone = cluster.clone(original)
@@ -203,8 +230,11 @@ def test_clone_with_an_outdated_key_gives_up_the_registrations_and_the_drain(clu
     cluster.admin.command("keys -rotate")
     cluster.start([clone])
 
-    expect_agreement(cluster)
-    expect(cluster.machines, database, {original.ip})
+    until("the report", lambda: "copied-data-dir" in problem_codes(clone))
+    assert "5432" in clone.read("data/services.json.copied-1")
+    expect_to_stay(cluster.admin, Machine.dns, addresses(cluster.machines[:-1]))
+
+    clone.command("drain off")
     cluster.reboot([clone])
     expect_agreement(cluster)
     expect_to_stay(cluster.admin, database, {original.ip})
@@ -225,6 +255,45 @@ def test_clone_keeps_only_its_own_registrations_when_its_original_returns(cluste
     expect_agreement(cluster)
     expect(cluster.machines, database, {original.ip})
     expect_to_stay(cluster.admin, lambda it: it.dns("cache.service.serf"), {original.ip, clone.ip})
+
+
+@pytest.mark.parametrize("replacement_is_first", [False, True])
+def test_renamed_machine_keeps_everything_beside_a_replacement_with_its_old_name(cluster, replacement_is_first):
+    old = with_database(cluster)
+    old.command("drain on")
+    cluster.stop([old], signal.SIGINT)
+
+    renamed, replacement = cluster.clone(old), cluster.add("spot")
+    cluster.destroy([old])
+    replacement.settings |= {key: old.settings[key] for key in ("node_name", "identity")}
+    order = [replacement, renamed] if replacement_is_first else [renamed, replacement]
+    for machine in order:
+        cluster.start([machine])
+        expect([machine], Machine.readiness, {"ready"})
+
+    expect_to_stay(cluster.admin, lambda it: renamed.ip in it.dns(), False)
+    renamed.command("drain off")
+    expect([cluster.admin], database, {renamed.ip})
+    assert "copied-data-dir" not in problem_codes(renamed)
+
+
+def test_copy_with_the_name_of_its_original_never_replaces_it(cluster):
+    original = with_database(cluster)
+    copy = cluster.clone(original)
+    copy.settings |= {key: original.settings[key] for key in ("node_name", "identity")}
+    copy.settings |= {"encrypt_key": cluster.key, "retry_join": [cluster.admin.ip]}
+
+    for _ in range(2):
+        copy.launch()
+        assert copy.process.wait(30) == 1
+        copy.process = None
+        cluster.stop([original] if original.process else [], signal.SIGINT)
+    assert copy.log().count("is a copy") == 2
+
+    # This is the way out that the error names.
+    Path(copy.name, "data/owner").unlink()
+    cluster.start([copy])
+    expect([cluster.admin], database, {copy.ip})
 
 
 def test_clone_without_join_addresses_stays_apart(cluster):

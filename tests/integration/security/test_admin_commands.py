@@ -165,7 +165,7 @@ def test_admin_that_dies_during_a_collection_loses_no_value(cluster):
     values = import_values(n2, MANY, copies=3)
     leave_old_tombstone(n1)
 
-    interrupt(cluster, n1, "trust collect", lambda: has_stored(n2, "floor"))
+    interrupt(cluster, n1, "trust collect", lambda: has_stored(n2, "collected/"))
     expect_kept(cluster, values)
 
 
@@ -202,14 +202,11 @@ def check_collection_without_a_member(cluster, is_down):
 
     cluster.reboot([n1])
     expect_cluster([n1, n2])
-    unforced = n1.attempt("trust collect")
-    n1.command("trust collect -force")
+    assert "Collected 1 old deletion" in n1.command("trust collect")
 
     cluster.network.heal()
     cluster.start([n3] if is_down else [])
     expect_kept(cluster, {"k0=new", "k2=old", "added=new"})
-    expect_exit(unforced, 1)
-    expect_words(unforced, [n3.name])
 
 
 def test_collection_keeps_the_writes_of_a_member_that_is_cut_off(cluster):
@@ -218,6 +215,27 @@ def test_collection_keeps_the_writes_of_a_member_that_is_cut_off(cluster):
 
 def test_collection_keeps_the_writes_of_a_member_that_is_down(cluster):
     check_collection_without_a_member(cluster, is_down=True)
+
+
+def test_large_collection_needs_no_operator_when_a_long_absent_site_returns(cluster):
+    n1, n2, *site = establish(cluster, "web", "web", "web", reconnect_timeout="3s", gossip={"reap_interval": "500ms"})
+    write("jobs.json", json.dumps({"values": [{"key": f"job/{number}", "value": "x"} for number in range(4100)]}))
+    n1.command("kv import -copies=4 jobs.json")
+    import_values(n1, 2, copies=4)
+
+    cluster.cut_off(site)
+    for command in ["delete -copies=2 k0", "put -copies=2 added new"]:
+        site[0].command(f"kv {command}")
+    cluster.stop(site)
+    n1.command("kv delete -prefix job/")
+    leave_old_tombstone(n1)
+    until("the expiry of the site", lambda: set(n1.statuses()), names([n1, n2]))
+    assert "Collected 4101 old deletions" in n1.command("trust collect")
+
+    cluster.network.heal()
+    cluster.start(site)
+    expect_kept(cluster, {"k1=old", "added=new"})
+    expect(site, trust_findings, set())
 
 
 def test_admin_that_is_revoked_while_it_collects_loses_no_value(cluster):
@@ -473,7 +491,7 @@ def test_revocation_and_rotation_finish_although_a_member_has_just_lost_power(cl
         assert keyring(n1) == keyring(n2) == keyring(n3) != before
 
 
-def test_collection_is_refused_on_an_admin_with_a_wrong_clock(cluster):
+def test_collection_on_an_admin_with_a_wrong_clock_ends_only_the_deleted_key(cluster):
     n1, n2, _ = establish(cluster, "web", "web")
     import_values(n2, 3, copies=3)
     [library] = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
@@ -482,12 +500,13 @@ def test_collection_is_refused_on_an_admin_with_a_wrong_clock(cluster):
     expect([n1], Machine.readiness, {"ready"})
     until("the report of the clock", lambda: "clock" in n1.attempt("kv status").stdout)
 
-    for command in ["trust collect", "trust collect -force"]:
-        result = n1.attempt(command)
-        expect_exit(result, 1)
-        expect_words(result, ["clock"])
-        assert "-force" not in result.stdout + result.stderr, result
-    assert not has_stored(n1, "floor")
+    n2.command("kv delete -copies=3 k0")
+    until("the deletion", lambda: "k0=old" not in n1.values())
+    n1.attempt("trust collect")
+    assert has_stored(n1, "collected/")
+
+    n2.command("kv put k3 new")
+    expect_values(cluster.machines, {"k1=old", "k2=old", "k3=new"})
 
 
 # An interrupted command is visible, and any admin can finish it.

@@ -438,6 +438,14 @@ def use_admin_commands(admin_program: str, old: str, new: str, first_number: int
         until(f"the values at {agent.name}", partial(values, agent), values(admin))
         return agent
 
+    def collect() -> None:
+        """The new program waits for the upgrade of the old members, which could not read its record."""
+        if admin_program == old:
+            sign("trust collect")
+            return
+        result = admin.attempt(f"trust collect -admin-key={admin.name}.key")
+        assert result.returncode == 1 and old_member.name in result.stdout + result.stderr, result
+
     admin.settings |= json.loads(sign(f"trust init -new {admin.name}"))
     admin.start()
     sign("trust role web -value='*'")
@@ -454,7 +462,7 @@ def use_admin_commands(admin_program: str, old: str, new: str, first_number: int
 
     # A collection only affects writes that are older than the retention.
     time.sleep(1.5)
-    sign("trust collect")
+    collect()
     if version(admin_program) >= (0, 3):
         sign("trust role unused")
         sign("trust role unused -delete")
@@ -472,7 +480,7 @@ def use_admin_commands(admin_program: str, old: str, new: str, first_number: int
         until(f"the values at {agent.name}", partial(values, agent), wanted)
         until(f"the roles at {agent.name}", partial(roles, agent), {"admin": {}, "web": {"value": ["status/*"]}})
         assert revoked(agent) == {invitation}
-    sign("trust collect")
+    collect()
 
     for agent in agents:
         agent.stop()

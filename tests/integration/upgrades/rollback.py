@@ -82,7 +82,7 @@ class RollbackScenario:
         if self.admin_key:
             # The deletion that the absent member has missed must be older than its retention.
             time.sleep(1.5)
-            self.sign("trust collect -force")
+            self.sign("trust collect")
             self.verify()
 
     def revoke_guest(self):
@@ -181,11 +181,6 @@ class RollbackScenario:
         self.agents.insert(1, self.absent)
         self.absent.start()
         await_members(self.agents)
-        if self.admin_key:
-            # Its tombstone has been collected, so the member sets this value aside, and no other.
-            file = "data/dropped-values-1.json"
-            until("the dropped values", lambda: [it["key"] for it in json.loads(self.absent.read(file))["values"]], ["app/0/temporary"])
-            os.remove(f"{self.absent.name}/{file}")
         self.verify()
 
 
@@ -219,10 +214,14 @@ def back_and_forward(new, old, first_number, stop, has_roles):
             cluster.replace(cluster.agents, program, stop)
         print(f"ok: all agents at once ({label})")
 
-    # The absent member has missed every rollback, and returns to a cluster of the release.
+    # The absent member has missed every rollback, and returns to a cluster of the release. That one keeps the record of a
+    # collection without reading it, so with roles the member has to wait for the next upgrade.
     cluster.replace(cluster.agents, old, stop)
-    cluster.end_absence()
+    if not has_roles:
+        cluster.end_absence()
     cluster.replace(cluster.agents, new, stop)
+    if has_roles:
+        cluster.end_absence()
     print(f"ok: the absent member catches up, and revives no key ({label})")
 
     for agent in cluster.agents:

@@ -17,6 +17,7 @@ use serfdom_support::confirmation::unlisted_absent;
 use serfdom_support::text::{logged_name, lossy};
 use tokio::time::{Instant, sleep};
 
+use super::keys::renew_proof;
 use super::values::error::ValueError;
 use super::{Core, peers};
 
@@ -65,15 +66,28 @@ impl Core {
         }
 
         log::info!(target: "agent", "added a record of the admin key: record={key} signed_values={}", keys.len());
+        renew_proof(&self.serf).await;
         let unconfirmed = self.await_peer(!keys.is_empty()).await.err();
         Ok(Added { unconfirmed, ..summary_of(keys) })
     }
 
-    /// The stamp of the next floor, and the keys that it names in base64.
-    pub(crate) fn plan_collection(&self) -> (u64, String) {
+    pub(crate) fn current_floor(&self) -> (u64, String) {
+        encode_plan(self.serf.trust().current_floor())
+    }
+
+    pub(crate) fn plan_forgetting(&self, until: u64) -> Result<Option<(u64, String)>, ValueError> {
+        let plan = self.serf.trust().plan_forgetting(until);
+        Ok(plan.map_err(|error| ValueError::of(&self.serf, error))?.map(encode_plan))
+    }
+
+    pub(crate) fn plan_collection(&self) -> Result<(u64, String), ValueError> {
         let trust = self.serf.trust();
-        let (stamp, keys) = trust.status().map(|status| trust.plan_collection(&status)).unwrap_or_default();
-        (stamp, Base64::encode_string(&keys))
+        match trust.status().map(|status| trust.plan_collection(&status)) {
+            None | Some((0, _)) => Err(invalid(
+                "this version of the command can't collect so many deletions: use `serf` 0.4 or later",
+            )),
+            Some(plan) => Ok(encode_plan(plan)),
+        }
     }
 
     pub(crate) async fn export_records(&self) -> Result<Vec<String>, ValueError> {
@@ -240,6 +254,10 @@ fn summary_of(mut keys: Vec<String>) -> Added {
     let count = keys.len();
     keys.truncate(NAMED_KEYS_MAX);
     Added { count, keys, ..Added::default() }
+}
+
+fn encode_plan((stamp, value): (u64, Vec<u8>)) -> (u64, String) {
+    (stamp, Base64::encode_string(&value))
 }
 
 fn decode_record(encoded: &str) -> Result<Record, ValueError> {

@@ -100,6 +100,7 @@ impl Core {
         overview.takes_requests = true;
         overview.node = lossy(self.name().as_bytes());
         overview.is_cut_off = self.serf.stats().gauges.cut_off;
+        overview.expired = self.serf.expired_members().iter().map(|name| lossy(name.as_bytes())).collect();
         overview.possibly_stale = self.serf.values().status().is_possibly_stale;
         overview.key_fingerprints = key_fingerprints(&self.serf, &status.intents);
         overview.auditing = auditing(&self.serf, status).map(|name| lossy(name.as_bytes())).collect();

@@ -6,6 +6,7 @@ use serfdom::{Member, Name, Serf};
 use serfdom_client::remote::problems::Problem;
 use serfdom_discovery::locality::Locality;
 use serfdom_support::confirmation::exchanges_state;
+use serfdom_support::confirmation::first_names;
 
 use super::sites::SiteReport;
 use super::{trust, values};
@@ -73,6 +74,10 @@ pub(super) fn of_node(serf: &Serf, telemetry: &Telemetry, observations: &Observa
     faults.extend(serf.lost_address().map(|ip| Fault::AddressGone { ip }));
     if stats.gauges.cut_off {
         faults.push(Fault::CutOff { members: serf.silent_members().len() });
+    }
+    let expired = serf.expired_members();
+    if !expired.is_empty() && serf.live_members().len() < 2 {
+        faults.push(Fault::LeftAlone { names: first_names(&expired) });
     }
 
     let status = serf.values().status();

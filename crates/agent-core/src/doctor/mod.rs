@@ -69,6 +69,8 @@ pub(crate) struct Doctor {
     is_running: bool,
     /// Empty without such a file.
     keyring_file: String,
+    /// Whether the node enforces roles, so that no key should be copied by hand.
+    is_invited: bool,
     start_join: Vec<String>,
     /// A reload changes these.
     retry_join: watch::Receiver<JoinList>,
@@ -185,6 +187,7 @@ impl Doctor {
             local,
             is_running: true,
             keyring_file: config.settings.keyring_file.clone(),
+            is_invited: config.node.credential.is_some() && !config.node.trust_audit,
             start_join: config.settings.start_join.clone(),
             retry_join,
             members: VecMap::new(),
@@ -342,6 +345,7 @@ impl Doctor {
             _ if !prober.gossip.label.is_empty() && no_label.answers(to, b"").await => Fault::PeerHasNoLabel,
             Closed => Fault::LabelsDiffer,
             Unreadable(EncryptionNotConfigured) => Fault::LocalNodeHasNoKey,
+            Unreadable(NoMatchingKey) if self.is_invited => Fault::KeyNotFetched,
             Unreadable(NoMatchingKey) if !Path::new(&self.keyring_file).exists() => Fault::KeysDiffer,
             Unreadable(NoMatchingKey) => Fault::KeyringsDiffer { file: self.keyring_file.clone() },
             Unreadable(EncryptionRequired) if no_keys.answers(to, b"").await => Fault::PeerHasNoKey,

@@ -81,7 +81,9 @@ impl Execute for Administer {
         let core = &caller.core;
         Ok(match request {
             Request::Publish(publication) => json!(core.add_record(&publication).await?),
-            Request::PlanCollection => json!(core.plan_collection()),
+            Request::PlanCollection => json!(core.plan_collection()?),
+            Request::CurrentFloor => json!(core.current_floor()),
+            Request::PlanForgetting(until) => json!(core.plan_forgetting(until)?),
             Request::Confirm(members) => json!(core.await_records(members).await),
             Request::Export => json!(core.export_records().await?),
             Request::Import(records) => json!(core.import_records(&records).await?),

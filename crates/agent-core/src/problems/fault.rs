@@ -16,7 +16,7 @@ const SAME_LABEL: &str = "Set the same 'gossip.label' on both nodes.";
 const GOSSIP_PORT: &str = "Use the port of its -bind, which is 7946 by default.";
 const CHECK_LOAD: &str = "Check the load, the CPU limit and the swap of its machine.";
 const RESOLVE_FOREIGN: &str =
-    "Run `serf kv discard` there to drop its values, or `serf kv merge` to keep both sets.";
+    "`serf kv merge` keeps both sets. `serf kv discard` drops the values of the side that you run it on.";
 const SET_SITE: &str =
     "Set 'site' on that node, or give it a tag named site if its agent has no such setting.";
 const ADVERTISE_THERE: &str = "Set -advertise on that node to an address that all members can reach.";
@@ -87,6 +87,8 @@ impl Fault {
             | Self::OpenCommandPort { .. }
             | Self::Setup { .. }
             | Self::TemplateMistake { .. }
+            | Self::CopiedServices { .. }
+            | Self::LeftAlone { .. }
             | Self::HandlerFailing { .. }
             | Self::HandlerSkipped { .. }
             | Self::ChecksNotRestored { .. }
@@ -159,6 +161,9 @@ faults! {
         "It uses a different encryption key from this node, whose file {file} overrides 'encrypt_key'.",
         "Compare `serf keys -list` on both nodes. Stop the agent with the wrong key, write [\"KEY\"] with the right one \
          into its keyring file, and start it.";
+    KeyNotFetched: "wrong-key", "It lacks this node's encryption key, which a machine with a valid invitation fetches by itself.",
+        "If `serf trust list` has no invitation for it, it is revoked or was never invited, so don't give it the key. \
+         Otherwise, the logs of both nodes say why it has fetched none.";
     PeerHasNoLabel: "wrong-label", "It has no label, but this node has one.", "{SAME_LABEL}";
     LabelsDiffer: "wrong-label", "It closes connections without a reply, which is what an agent with a \
         different label does.",
@@ -192,6 +197,9 @@ faults! {
     CutOff { members: usize }: "cut-off",
         "It is cut off: {members} member(s) failed while no peer answered. Service discovery still lists them.",
         "Check its network and firewall. If those members are really gone, remove them with `serf force-leave`.";
+    LeftAlone { names: String }: "alone",
+        "It has no peers, and has stopped waiting for {names}. If they are still running, it is cut off from them.",
+        "Check its network. If those members are gone for good, remove them with `serf force-leave NAME`.";
     SiteLost { site: String, members: usize, example: String }: "site-lost",
         "It cannot reach the site '{site}', which has {members} member(s).",
         "Check the link between the sites. `serf doctor NAME` probes one of those members, such as '{example}'.";
@@ -230,7 +238,7 @@ faults! {
         "Run `serf kv status` on that node. {RESOLVE_FOREIGN}";
     Apart { members: usize }: "foreign-values",
         "It and {members} other member(s) hold shared values from different clusters, so they do not exchange any.",
-        "Run `serf kv status` on both sides, and choose the node with the wrong values. {RESOLVE_FOREIGN}";
+        "Run `serf kv status` on both sides, which shows their ages and their numbers of keys. {RESOLVE_FOREIGN}";
     Unconfirmed { awaited: String }: "values-unconfirmed",
         "It has not caught up with the shared values, and is waiting for {awaited}. Handlers and templates \
          that use values are on hold until then.",
@@ -248,10 +256,10 @@ faults! {
         "Delete values that are no longer needed. `serf kv status` shows how full the store is.";
     ManyDeletions { count: usize, bytes: usize, obstacle: String }: "many-deletions",
         "Its {count} deleted keys ({bytes} bytes) fill more than half of the space for tombstones: {obstacle}.",
-        "Fix that, or run `serf kv forget`. New keys are rejected once the space is full.";
+        "Fix that, because new keys are rejected once the space is full. `serf kv status` has the details.";
     ValuesDropped { count: u64 }: "values-dropped", "It has dropped {count} shared value(s) that its cluster does not have.",
-        "If it has a data directory, its log names the file that it saved them in. Restore the ones you \
-         need with `serf kv import`.";
+        "If it has a data directory, its log names the file that it saved them in. Some may have been deleted on \
+         purpose, so write only the ones you need, with `serf kv put`.";
     RefusedMessage { text: String, ago: u64 }: "refused", "A message failed its role check {ago}s ago: {text}.",
         "Invite the sender, or extend its role with `serf trust role`. If it was stolen, run `serf revoke`.";
     RefusedForTime { text: String, ago: u64 }: "refused", "A message failed its time check {ago}s ago: {text}.",
@@ -288,9 +296,12 @@ faults! {
     TemplateFailing { file: String, place: String, error: String, remedy: String }: "template-failing",
         "The template for {file} fails{place}: {error}.", "{remedy}";
     TemplateMistake { file: String, place: String, error: String }: "template-mistake",
-        "The template for {file}{place} probably leaves something out: {error}.", "Correct the template, and reload it.";
+        "The template for {file}{place} probably has a mistake: {error}.", "Correct the template, and reload it.";
     DataDir { problem: String }: "data-dir", "Its data directory has a fault: {problem}.",
         "Run `serf doctor` again afterwards.";
+    CopiedServices { file: String }: "copied-data-dir",
+        "Its data directory is a copy of another node's, so it doesn't announce the services that were registered there.",
+        "They are in {file}. Register those that this machine runs too, and delete that file.";
     WriteFailed { what: &'static str, error: String }: "write-failed", "It cannot store {what}: {error}.",
         "Check the free space and the permissions of that directory, and then repeat your last change.";
     NoState: "values-off", "It exchanges neither values nor services, because its tags are too long or its protocol is old.",

@@ -26,6 +26,8 @@ pub enum Source {
     Join,
     Multicast,
     DataDir,
+    /// The files of the node whose data directory was copied.
+    Copy,
     /// The writer of this content.
     Write(&'static str),
     Collector(String),

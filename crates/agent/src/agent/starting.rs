@@ -109,7 +109,8 @@ impl Starting {
         }
         let kept = &mut copies.servers;
 
-        config.node.has_running_original = has_running_original(&config).await;
+        config.node.has_running_original =
+            inherited.resumption.is_none() && has_running_original(&config).await;
         prepare_files(&config)?;
         let tags = RestoredTags::read(&config)
             .map_err(|NoRoomForDrain { path, source }| StartError::Drain { path, source })?;
@@ -232,14 +233,15 @@ impl Starting {
         node_config.survives_bad_disk = true;
         node_config.serf.accepts_calls = true;
         node_config.serf.keys_locked = participant.starts_locked();
-        let former_name = serfdom::internal::former_name(&node_config);
+        let former_owner =
+            serfdom::internal::last_owner(&node_config).filter(|it| it.name != node_config.gossip.name);
         let (serf, events) = Serf::start_for_agent(node_config).await?;
         let node = ShutdownOnDrop { serf: serf.clone(), runtime: Handle::current() };
         let requests = serf.incoming_requests();
         let local = local.attach(&serf).await;
         history.follow(&serf);
-        if let Some(name) = former_name {
-            spawn(watch_for_original(serf.clone(), local.node().clone(), name));
+        if let Some(owner) = former_owner {
+            spawn(watch_for_original(serf.clone(), local.node().clone(), owner));
         }
         if serf.has_locked_data_dir() {
             spawn(history.clone().persist());

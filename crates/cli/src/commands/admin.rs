@@ -65,6 +65,24 @@ impl Admin {
         Ok(Self { agent, key, status })
     }
 
+    /// Refuses a change that no other member would get, unless `-force` is set. The agent has stopped waiting for its
+    /// former peers, but they may be running without it. Those that `is_target` selects don't need the change.
+    pub(super) fn require_peers(&self, flags: &Flags, is_target: impl Fn(&str) -> bool) -> Result {
+        let Overview { node, expired, .. } = &self.status;
+        let has_peer =
+            self.status.members().any(|it| it.is_alive() && it.name != *node && !is_target(&it.name));
+        let lost = Vec::from_iter(expired.iter().filter(|name| !is_target(name)).map(escape_control));
+        if has_peer || lost.is_empty() || flags.is_on("force") {
+            return Ok(());
+        }
+        Err(format!(
+            "Nothing was changed, because this agent has no peers and may be cut off from these members: {}. Reconnect \
+             it, or run the command on another admin. If they are gone for good, add -force.",
+            first_of(&lost, NAMED_MAX)
+        )
+        .into())
+    }
+
     /// Passes a record to the agent, and waits until it has spread.
     pub(super) async fn add(&self, record: &Record) -> Result<Added> {
         self.publish(record, None, false).await
@@ -160,7 +178,10 @@ pub(super) async fn call<T: DeserializeOwned>(
 ) -> Result<T> {
     remote::call(agent, name, body).await.map_err(|error| {
         let text = error.to_string();
-        if matches!(error, CallError::Unsupported) || text.contains(UNKNOWN_CALL) {
+        if matches!(error, CallError::Unsupported)
+            || text.contains(UNKNOWN_CALL)
+            || text.contains("unknown variant")
+        {
             let lack =
                 if name == name::TRUST_ADMIN { "is too old for this command" } else { "has no invitations" };
             return format!("Error: the agent {lack}; upgrade it to this version of Serfdom").into();

@@ -27,7 +27,7 @@ pub(crate) const COMMAND: Command = Command {
     flags: &[
         Flag::switch("keep-key").help("Keep the encryption key. Use this for a machine that you have wiped."),
         Flag::switch("force").help(
-            "Revoke a group with live members or an unknown ID, or shut out members that have no invitation.",
+            "Revoke a group with live members or an unknown ID, shut out members that have no invitation, or go on without any peer.",
         ),
         DRY_RUN,
         ADMIN_KEY,
@@ -55,6 +55,8 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let invitation = find(flags, &admin.status, &target)?;
     let invitation = invitation.as_ref();
     check(flags, &admin.status, invitation, &target)?;
+    let is_target = |name: &str| is_target(invitation, &target, name);
+    admin.require_peers(flags, is_target)?;
     if flags.is_on("dry-run") {
         preview(flags, &admin.status, invitation, &target, out);
         return Ok(());
@@ -85,7 +87,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
 
     if result.is_ok() && admin.status.takes_requests {
-        result = confirm(&admin.agent, id).await;
+        result = confirm(&admin.agent, id, is_target).await;
     }
     if !stale.is_empty() {
         out.line_unless_json(format!(
@@ -155,13 +157,13 @@ async fn publish_intent(flags: &Flags, admin: &Admin, invitation: &Invitation, i
 }
 
 /// Checks that no live member still obeys the machine.
-async fn confirm(agent: &Client, id: &str) -> Result {
+async fn confirm(agent: &Client, id: &str, is_target: impl Fn(&str) -> bool) -> Result {
     let lagging = await_live_members(agent).await?;
     let status = required_status(agent).await?;
     warn_of_retained(agent).await;
 
-    let absent =
-        Vec::from_iter(status.members().filter(|it| it.status == "failed").map(|it| it.name.clone()));
+    let failed = status.members().filter(|it| it.status == "failed").map(|it| &it.name);
+    let absent = Vec::from_iter(failed.chain(status.expired.iter().filter(|name| !is_target(name))).cloned());
     if !absent.is_empty() {
         info::warn(&escape_control(format!(
             "these members are down or cut off, and keep trusting the machine until they are back: {}",
@@ -293,19 +295,21 @@ fn check(flags: &Flags, status: &Overview, invitation: Option<&Invitation>, targ
     require_force(flags, shut_out, "shuts out the members without a valid invitation")
 }
 
+/// Whether the command is meant to shut out the member with this name.
+fn is_target(invitation: Option<&Invitation>, target: &str, name: &str) -> bool {
+    name == target || invitation.is_some_and(|it| covers_name(&it.names, name.as_bytes()))
+}
+
 /// The members that a new key would not reach, except for the target and for those of an incomplete run.
 fn shut_out<'a>(
     status: &'a Overview,
     invitation: Option<&Invitation>,
     target: &str,
 ) -> impl Iterator<Item = &'a Listed> {
-    let is_target = move |name: &str| {
-        name == target || invitation.is_some_and(|it| covers_name(&it.names, name.as_bytes()))
-    };
     let others = status
         .unverified
         .iter()
-        .filter(move |it| !is_target(&it.name) && !status.excluded.contains(&it.name));
+        .filter(move |it| !is_target(invitation, target, &it.name) && !status.excluded.contains(&it.name));
     others.filter(|member| member.status != "left")
 }
 

@@ -50,6 +50,8 @@ pub struct Overview {
     pub possibly_stale: bool,
     /// Whether members have failed while no peer answered, so that they may well be running.
     pub is_cut_off: bool,
+    /// The members that have been absent for longer than `reconnect_timeout`. They may be running too.
+    pub expired: Vec<String>,
     pub role_stamps: BTreeMap<String, u64>,
     pub intents: Vec<Intent>,
     /// Those of the agent's gossip keys.
@@ -84,11 +86,11 @@ pub struct Intent {
 pub enum Request {
     /// Returns [`Added`].
     Publish(Publication),
-    /// Returns the stamp of the next floor, and the keys that it names in base64.
+    /// Returns the stamp of the next floor, and the keys that it names in base64. The commands of version 0.3 send it.
     PlanCollection,
     /// Returns those of these members that have not confirmed in time that they have the same records.
     Confirm(Vec<String>),
-    /// Returns all records but the floor.
+    /// Returns the roles, invitations and revocations.
     Export,
     Import(Vec<String>),
     /// Signs the values that a member retains. Returns [`Added`].
@@ -96,6 +98,10 @@ pub enum Request {
         member: String,
         is_dry_run: bool,
     },
+    /// Returns the stamp and the value of the current floor.
+    CurrentFloor,
+    /// Returns the number and the value of the next record that collects deletions up to this stamp, or null.
+    PlanForgetting(u64),
 }
 
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]
@@ -104,7 +110,7 @@ pub struct Publication {
     pub record: String,
     /// The stamp of the record that it replaces, or 0 if there is none. If that has changed, nothing is added.
     pub base: Option<u64>,
-    /// Whether a collection goes on although a member may have other values.
+    /// Whether a floor is added although a member may have other values.
     pub is_forced: bool,
 }
 

@@ -257,17 +257,22 @@ async fn admin_key_of_another_cluster_adds_no_record() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_forced_collection_goes_ahead_without_a_live_member() {
+async fn collection_goes_ahead_without_a_live_member() {
     // With such rare probes, the silent member stays listed as alive.
-    let cluster = Cluster::with(|config| config.gossip.probe_interval = Duration::from_secs(24 * 3600)).await;
+    let cluster = Cluster::with(|config| {
+        config.gossip.probe_interval = Duration::from_secs(24 * 3600);
+        config.deletion_retention = Duration::ZERO;
+    })
+    .await;
     drop(cluster.join(cluster.invite(2).await).await);
     let trust = cluster.ops.trust();
 
-    assert_eq!(trust_error(trust.collect(&cluster.admin).await), TrustError::NotAgreed("n2".into()));
-    assert_eq!(trust.status().unwrap().collected_until, None);
+    cluster.ops.values().delete("old").await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(cluster.ops.values().status().deletions, 1);
 
-    trust.force_collect(&cluster.admin).await.unwrap();
-    assert!(trust.status().unwrap().collected_until.is_some());
+    trust.collect(&cluster.admin).await.unwrap();
+    assert_eq!(cluster.ops.values().status().deletions, 0);
 }
 
 /// The secret key and the public key of test 1 in RFC 8032, section 7.1.
@@ -352,7 +357,7 @@ async fn service_beyond_the_role_is_refused_at_the_call() {
 
 #[tokio::test(start_paused = true)]
 async fn dropped_admin_call_leaves_all_members_with_the_same_records_and_can_be_repeated() {
-    for case in ["invite", "define_role", "revoke", "collect", "force_collect"] {
+    for case in ["invite", "define_role", "revoke", "collect"] {
         for nth in 1.. {
             let cluster = Cluster::new().await;
             let peer = cluster.join(cluster.invite(2).await).await;
@@ -362,8 +367,7 @@ async fn dropped_admin_call_leaves_all_members_with_the_same_records_and_can_be_
                 "invite" => trust.invite(admin, "n4", "web").await.map(drop),
                 "define_role" => trust.define_role(admin, &Role::new("db")).await.map(drop),
                 "revoke" => trust.revoke(admin, spare.invitation().id).await.map(drop),
-                "collect" => trust.collect(admin).await.map(drop),
-                _ => trust.force_collect(admin).await.map(drop),
+                _ => trust.collect(admin).await.map(drop),
             };
 
             let before = trust.records_digest();

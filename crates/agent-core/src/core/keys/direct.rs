@@ -6,13 +6,16 @@ use std::time::Duration;
 use serfdom::internal::rotation::envelope::{Envelope, PublicKey};
 use serfdom::internal::rotation::participant::{APPLY, Action, BEGIN, Order};
 use serfdom::internal::rotation::preparation::Preparation;
-use serfdom::{Key, Name, Serf};
+use serfdom::proto::serf::Calls;
+use serfdom::trust::key_fingerprint;
+use serfdom::{Key, Name, Serf, Status};
 
 use super::faults::Faults;
 use crate::core::peers::{PeerError, call_all};
 
 /// Longest wait for a change, which includes a sync of the member's disk.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+const PROOF_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The members whose keys are locked for this rotation, each with the ID of its session.
 pub(super) struct Sessions<'a> {
@@ -78,6 +81,26 @@ pub(super) async fn prepare(
         all_or_faults::<()>(call_all(serf, APPLY, orders, CHANGE_TIMEOUT).await)?;
     }
     Ok(())
+}
+
+/// Signs for the current key again if its signer was revoked without a new key. A member that was away during the last
+/// rotation would refuse the key otherwise.
+pub(crate) async fn renew_proof(serf: &Serf) {
+    let (Some(trust), Some(signer)) = (serf.trust().status(), serf.keys().signer()) else { return };
+    let key = serf.keys().local().remove(0);
+    let is_exposed = trust.intents.iter().any(|intent| intent.exposed_keys.contains(&key_fingerprint(&key)));
+    if !trust.revoked.contains(&signer) || is_exposed {
+        return;
+    }
+
+    let members = serf.trust().members().into_iter().map(|verified| verified.member);
+    let members = Vec::from_iter(members.filter(|it| it.status == Status::Alive && it.answers(Calls::Keys)));
+    // One member with the new proof is enough, so the others may fail.
+    for preparation in Preparation::for_key(serf, &key, &[]).await.unwrap_or_default() {
+        let order = Order { session: None, action: Action::Prepare(preparation) };
+        let orders = members.iter().map(|member| (member.name.clone(), &order)).collect();
+        call_all::<()>(serf, APPLY, orders, PROOF_TIMEOUT).await;
+    }
 }
 
 fn all_or_faults<T>(results: Vec<(Name, Result<T, PeerError>)>) -> Result<Vec<(Name, T)>, Faults> {

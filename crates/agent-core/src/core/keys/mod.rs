@@ -13,6 +13,7 @@ use serfdom_support::confirmation::unlisted_absent;
 use serfdom_support::text::logged_name;
 use zeroize::Zeroizing;
 
+pub(super) use self::direct::renew_proof;
 use self::faults::first_of;
 
 /// A key in base64, as a client has sent it.
@@ -57,7 +58,7 @@ impl KeyCommand {
         };
 
         let warnings = if self.is_change() {
-            warnings(&report, &serf.members(), &unlisted_absent(serf))
+            warnings(&report, &serf.members(), &[unlisted_absent(serf), serf.expired_members()].concat())
         } else {
             Vec::new()
         };

@@ -18,7 +18,8 @@ use serfdom::proto::serf::trust::covers_name;
 use serfdom::trust::{Invitation, Role};
 use serfdom::{Member, Name, Serf, Status};
 use serfdom_client::remote::keys::Options;
-use serfdom_support::text::{logged_name, printable};
+use serfdom_support::confirmation::first_names;
+use serfdom_support::text::{logged_name, lossy, printable};
 
 use super::faults::{Faults, first_of};
 use super::gossip::KeyQueries;
@@ -138,6 +139,7 @@ impl<'a> Plan<'a> {
 
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = self.absence_warnings();
+        warnings.extend(self.expiry_warning());
         if !self.excluded_invitations.is_empty() {
             warnings.push(STILL_INVITED.to_owned());
         }
@@ -151,6 +153,16 @@ impl<'a> Plan<'a> {
             warnings.push(REPLACE_BEFORE_START.to_owned());
         }
         warnings
+    }
+
+    /// Members that fetch the key by themselves need none.
+    fn expiry_warning(&self) -> Option<String> {
+        let mut expired = self.serf.expired_members();
+        expired.retain(|name| !self.options.excluded.contains(&lossy(name.as_bytes())));
+        let names = first_names(&expired);
+        (!expired.is_empty() && self.invited.is_empty()).then(|| {
+            format!("these members have been gone for longer than reconnect_timeout, and need the new key before they return: {names}")
+        })
     }
 
     fn absence_warnings(&self) -> Vec<String> {

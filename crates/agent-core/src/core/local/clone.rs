@@ -2,18 +2,21 @@
 
 use std::time::Duration;
 
-use serfdom::{Name, Serf, Status};
+use serfdom::internal::LastOwner;
+use serfdom::proto::swim::Peer;
+use serfdom::{Serf, Status};
 use tokio::time::timeout;
 
 use super::handle::LocalNode;
 
-/// How long after its join a renamed node expects an original. Later, a new machine may take the free name.
+/// How long after its join a renamed node expects an original.
 const WATCH_TIME: Duration = Duration::from_secs(120);
-const PING_PAUSE: Duration = Duration::from_secs(1);
+/// Any change of the members ends it. A node that is not the original logs each ping.
+const PING_PAUSE: Duration = Duration::from_secs(5);
 
-/// Removes the inherited registrations and drain if the former owner of the data directory answers after the join. The
+/// Sets the inherited registrations aside if the former owner of the data directory answers after the join. The
 /// search before the start misses an original that is down or cut off, or that has a newer gossip key.
-pub async fn watch_for_original(serf: Serf, local: LocalNode, name: Name) {
+pub async fn watch_for_original(serf: Serf, local: LocalNode, owner: LastOwner) {
     let mut members = serf.watch_members();
     while serf.live_members().len() < 2 {
         if members.changed().await.is_none() {
@@ -22,7 +25,7 @@ pub async fn watch_for_original(serf: Serf, local: LocalNode, name: Name) {
     }
 
     let search = async {
-        while !answers_elsewhere(&serf, &name).await {
+        while !answers_elsewhere(&serf, &owner).await {
             if let Ok(None) = timeout(PING_PAUSE, members.changed()).await {
                 return false;
             }
@@ -30,15 +33,15 @@ pub async fn watch_for_original(serf: Serf, local: LocalNode, name: Name) {
         true
     };
     if timeout(WATCH_TIME, search).await == Ok(true) {
-        log::warn!(target: "agent", "the data directory is a clone, because its former owner is running, so its registrations and its drain are removed: node={name}");
+        log::warn!(target: "agent", "the data directory is a clone, because its former owner is running: node={}", owner.name);
         local.drop_restored().await;
     }
 }
 
-async fn answers_elsewhere(serf: &Serf, name: &Name) -> bool {
-    let Some(member) = serf.member(name.clone()).filter(|it| it.status == Status::Alive) else {
+/// A replacement that has only taken the name doesn't answer for the installation ID.
+async fn answers_elsewhere(serf: &Serf, owner: &LastOwner) -> bool {
+    let Some(member) = serf.member(owner.name.clone()).filter(|it| it.status == Status::Alive) else {
         return false;
     };
-    let is_here = serf.local_member().is_some_and(|local| local.addr == member.addr);
-    !is_here && serf.ping((&member).into()).await.is_ok()
+    serf.ping(Peer { addr: member.addr, name: Some(owner.installation.clone()) }).await.is_ok()
 }

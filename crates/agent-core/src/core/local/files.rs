@@ -11,7 +11,6 @@ use std::fs;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -44,25 +43,22 @@ pub(super) struct Files {
     drain: Option<PathBuf>,
     /// Whether the data directory is a copy of another node's.
     is_copy: bool,
-    /// Whether the node's drain comes from the data directory, and no client has changed it since.
-    has_restored_drain: AtomicBool,
 }
 
 impl Files {
     pub(super) fn of(config: &Config) -> Self {
         let data_dir = config.node.data_dir.clone();
         let is_copy = serfdom::is_copied_data_dir(&config.node);
-        let has_restored_drain = AtomicBool::new(false);
         if !config.settings.tags_file.is_empty() {
             let tags = Some(PathBuf::from(&config.settings.tags_file));
-            return Self { data_dir, services: None, tags, drain: None, is_copy, has_restored_drain };
+            return Self { data_dir, services: None, tags, drain: None, is_copy };
         }
 
         let mut drain = config.node.snapshot_path.clone();
         if let Some(path) = &mut drain {
             path.as_mut_os_string().push(DRAIN_SUFFIX);
         }
-        Self { data_dir, services: None, tags: None, drain, is_copy, has_restored_drain }
+        Self { data_dir, services: None, tags: None, drain, is_copy }
     }
 
     pub(super) fn targets(&self) -> Vec<Target> {
@@ -100,25 +96,14 @@ impl Files {
         if let Some(path) = &self.drain
             && path.is_file()
         {
-            if self.is_copy && is_in_data_dir(path) {
-                unused.push(UnusedFile::copied(path));
-                return Ok(tags);
-            }
-
             tags.restore_drain()
                 .map_err(|error| NoRoomForDrain { path: path.clone(), source: TagsError::of(error) })?;
             if !config.services.is_empty() && !tags.allows_services() {
                 return Err(NoRoomForDrain { path: path.clone(), source: TagsError::NoRoomForServices });
             }
-            self.has_restored_drain.store(is_in_data_dir(path), Ordering::Relaxed);
             log::info!(target: "agent", "restored the drain from {}; `serf drain off` ends it", path.display());
         }
         Ok(tags)
-    }
-
-    /// Whether the drain comes from the data directory. Only the first call can return true.
-    pub(super) fn take_restored_drain(&self) -> bool {
-        self.has_restored_drain.swap(false, Ordering::Relaxed)
     }
 
     pub(super) fn read_services(&mut self, unused: &mut Vec<UnusedFile>) -> Result<Stored, ReadError> {
@@ -170,6 +155,10 @@ impl Files {
         if let Err(error) = self.with_services(ServiceFiles::merge).await {
             log::warn!(target: "agent", "failed to store the services in one file: {error}");
         }
+    }
+
+    pub(super) async fn keep_services_aside(&self) -> Result<(), WriteError> {
+        self.with_services(ServiceFiles::keep_aside).await
     }
 
     async fn with_services(

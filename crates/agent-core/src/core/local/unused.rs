@@ -6,6 +6,7 @@ use serfdom_support::text::os_error;
 
 /// The new name of a damaged file is `NAME.damaged-N`. The node reports such files as problems of its directory.
 const DAMAGED_LABEL: &str = "damaged";
+pub(super) const COPIED_LABEL: &str = "copied";
 
 /// A file whose content the agent has ignored.
 pub(super) struct UnusedFile {
@@ -24,7 +25,7 @@ impl UnusedFile {
 
     pub(super) fn copied(path: &Path) -> Self {
         let reason = format!("{} belongs to the node whose data directory was copied", path.display());
-        Self { path: path.to_owned(), label: "copied", reason, is_used_in_part: false }
+        Self { path: path.to_owned(), label: COPIED_LABEL, reason, is_used_in_part: false }
     }
 
     pub(super) fn outdated(log: &Path, document: &Path) -> Self {

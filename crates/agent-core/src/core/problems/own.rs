@@ -1,9 +1,11 @@
 //! Collects the faults of this agent from its parts, its disk and its clients.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::join;
 use serfdom_client::remote::problems::ContainerReport;
 use serfdom_client::remote::reload::ReloadReport;
 use serfdom_discovery::history::entry::shortened_reason;
@@ -12,6 +14,7 @@ use serfdom_templates::failures::{REPORT_LIFETIME, Step};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
+use crate::core::local::service_files::copied_services;
 use crate::core::values::NO_DATA_DIR;
 use crate::core::{Core, data_dir};
 use crate::doctor::known::Observations;
@@ -81,7 +84,13 @@ impl Core {
 
     /// Looks at the files if they had a fault, or the node has written values or failed to. So an idle agent reads none.
     pub(super) async fn review_disk(&self) {
-        let _ = timeout(DISK_WAIT, self.examine_disk(false)).await;
+        let _ = timeout(DISK_WAIT, join(self.examine_disk(false), self.find_copied_services())).await;
+    }
+
+    async fn find_copied_services(&self) {
+        let (Some(directory), reports) = (self.data_dir.clone(), self.reports().clone()) else { return };
+        let fault = |path: PathBuf| Fault::CopiedServices { file: path.display().to_string() };
+        let _ = unblock(move || reports.set(Source::Copy, copied_services(&directory).map(fault))).await;
     }
 
     pub(in crate::core) async fn examine_disk(&self, is_forced: bool) {

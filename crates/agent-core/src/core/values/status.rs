@@ -7,6 +7,10 @@ use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::values::Status;
 use serfdom_support::text::{lossy, rfc3339};
 
+fn date(nanos: u64) -> String {
+    rfc3339(UNIX_EPOCH + Duration::from_nanos(nanos))
+}
+
 pub(super) fn status_of(serf: &Serf) -> Status {
     let node = serf.values().status();
     let mut status = Status::default();
@@ -21,13 +25,16 @@ pub(super) fn status_of(serf: &Serf) -> Status {
     status.cluster = node.cluster.map(|id| format!("{id:016x}"));
     status.foreign = node.foreign.iter().map(|name| lossy(name.as_bytes())).collect();
     status.apart = node.is_apart;
+    if let Some(foreign) = node.foreign_cluster.filter(|_| !node.foreign.is_empty()) {
+        status.began = node.cluster.map(date);
+        status.foreign_began = Some(date(foreign));
+    }
 
     status.keys = node.keys;
     status.bytes = node.bytes;
     status.deletions = node.deletions;
     status.deletion_bytes = node.deletion_bytes;
-    status.forgotten_until =
-        node.forgotten_until.map(|nanos| rfc3339(UNIX_EPOCH + Duration::from_nanos(nanos)));
+    status.forgotten_until = node.forgotten_until.map(date);
     status.obstacle = node.obstacle.map(|obstacle| obstacle.to_string());
 
     status.wrong_clocks =

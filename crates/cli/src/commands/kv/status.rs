@@ -143,11 +143,15 @@ pub(in crate::commands) fn problems(status: &Status) -> Vec<String> {
         ));
     }
     if !status.foreign.is_empty() {
-        let side = if status.apart { "this agent" } else { "one of those members" };
+        let ages = status.began.as_ref().zip(status.foreign_began.as_ref());
+        let ages =
+            ages.map(|(own, other)| format!(" This agent's values go back to {own}, and theirs to {other}."));
         problems.push(format!(
-            "no values are exchanged with the members of another cluster: {}. To keep only the values of the larger \
-             cluster, run `serf kv discard` on {side}. To keep those of both, run `serf kv merge`",
-            first_of(&status.foreign, NAMED_MAX)
+            "no values are exchanged with the members of another cluster: {}.{} Run `serf kv merge` to keep the values \
+             of both. To drop those of one side instead, compare `serf kv list` on both, and run `serf kv discard` on \
+             the side that you don't need",
+            first_of(&status.foreign, NAMED_MAX),
+ages.unwrap_or_default()
         ));
     }
 
@@ -190,7 +194,7 @@ pub(in crate::commands) fn problems(status: &Status) -> Vec<String> {
     if status.dropped > 0 {
         problems.push(format!(
             "the agent has dropped {} that the cluster does not have. If it has a data directory, they are in \
-             dropped-values-N.json there, and `serf kv import FILE` writes them again",
+             dropped-values-N.json there. Some may have been deleted on purpose, so write only the ones you need",
             counted(status.dropped, "value")
         ));
     }

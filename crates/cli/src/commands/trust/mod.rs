@@ -39,10 +39,9 @@ pub(crate) const COMMAND: Command = Command {
         Flag::list("value", "PATTERN").help("Allow writing and deleting the values with this key."),
         Flag::list("event", "PATTERN").help("Allow sending the events with this name."),
         Flag::list("query", "PATTERN").help("Allow sending the queries with this name."),
-        Flag::list("maintain", "PATTERN").help("Allow draining and restarting the members with this name, and setting their weights."),
-        Flag::switch("force").help(
-            "Go on despite a warning, for example to take rights from a role in use or to collect while a member is down.",
-        ),
+        Flag::list("maintain", "PATTERN")
+            .help("Allow draining and restarting the members with this name, and setting their weights."),
+        Flag::switch("force").help("Go on despite a warning, for example to take rights from a role in use."),
         ADMIN_KEY,
         FORMAT,
     ],
@@ -50,8 +49,14 @@ pub(crate) const COMMAND: Command = Command {
     output: "The example shows the output of list.",
     failure: "The admin key is missing or wrong, the change needs -force, or the agent has rejected it.",
     examples: &[
-        ("serf trust init -new ops-1 -out=ops-1.json", "Start a cluster. Run its first agent with that file."),
-        ("serf trust role web -service=web -tag=role=web -value='status/web/*'", "Define a role for web servers."),
+        (
+            "serf trust init -new ops-1 -out=ops-1.json",
+            "Start a cluster. Run its first agent with that file.",
+        ),
+        (
+            "serf trust role web -service=web -tag=role=web -value='status/web/*'",
+            "Define a role for web servers.",
+        ),
         ("serf trust role web -add -service=api", "Allow one more service."),
         ("serf trust list", "Show which member has which role."),
     ],
@@ -59,8 +64,8 @@ pub(crate) const COMMAND: Command = Command {
     ..Command::PLAIN
 };
 
-/// A collection tolerates this much, since the default retention is an hour.
-const CLOCK_ERROR_MAX: Duration = Duration::from_secs(60);
+/// What a deletion takes in the record of a collection.
+const DELETION_BYTES: usize = 16;
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let words: Vec<String> = flags.arguments.iter().map(Text::to_string).collect();
@@ -84,54 +89,36 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 async fn collect(flags: &Flags, out: &mut Output) -> Result {
     let admin = Admin::connect(flags).await?;
     let store = values::status(&admin.agent).await.map_err(failed("Error"))?.unwrap_or_default();
-    check_clock(&admin, &store)?;
     if store.retained > 0 && !flags.is_on("force") {
         return Err("Nothing was collected, because that would sign the values that this agent retains, and a revoked \
             machine may have written them. Check them with `serf trust adopt -dry-run`, and adopt or delete them first.".into());
     }
-
-    let members = admin.status.members().chain(&admin.status.unverified);
-    let absent = members.filter(|member| member.status == "failed");
-    require_force(flags, absent, "may drop old writes that only these failed members have")?;
     if !admin.status.audit {
         let holders: Vec<Listed> = call(&admin.agent, name::TRUST_UNSIGNED, &()).await?;
-        let harm = "may drop unsigned values. Run it on a member with 'trust_audit'. These members have some, or do not answer";
+        let harm = "leaves values unsigned. Run it on a member with 'trust_audit'. These members have some, or do not answer";
         require_force(flags, holders.iter(), harm)?;
     }
 
-    let record = if admin.status.takes_requests {
-        let (stamp, keys): (u64, String) = request(&admin.agent, Request::PlanCollection).await?;
-        admin
-            .key
-            .collect(stamp, &Base64::decode_vec(&keys).map_err(failed("Error reading the agent's response"))?)
-    } else {
-        admin.key.raise_floor(admin.status.next_floor)
-    };
+    let decode =
+        |value: &str| Base64::decode_vec(value).map_err(failed("Error reading the agent's response"));
+    let (stamp, keys): (u64, String) = request(&admin.agent, Request::CurrentFloor).await?;
+    // This floor covers nothing new, so it needs nobody's agreement.
+    let mut added = admin.publish(&admin.key.collect(stamp, &decode(&keys)?), None, true).await?;
+    out.line_unless_json(format!("==> Signed {} anew.", counted(added.count as u64, "value")));
 
-    let added = admin.publish(&record, None, flags.is_on("force")).await?;
-    let values = counted(added.count as u64, "value");
-    out.line_unless_json(format!("==> Collected the old deletions, and signed {values} anew."));
-    finish(&added, out)
-}
-
-/// The agent's clock decides which deletions are old, so `-force` does not skip this.
-fn check_clock(admin: &Admin, store: &values::Status) -> Result {
-    let clocks = &store.wrong_clocks;
-    let mut peers =
-        admin.status.members().filter(|it| it.is_alive() && it.name != admin.status.node).peekable();
-
-    // Nobody outvotes the clock of a node with a single peer.
-    let differs_from_all =
-        peers.peek().is_some() && peers.all(|peer| clocks.get(&peer.name).is_some_and(is_far_off));
-    if differs_from_all || clocks.get(&admin.status.node).is_some_and(is_far_off) {
-        return Err("Nothing was collected, because the agent's clock differs from those of its peers. `serf kv status` \
-            shows by how much. Correct the side that is wrong, and try again.".into());
+    let mut count = 0;
+    let next = Request::PlanForgetting(admin.status.next_floor);
+    while let Some((number, deletions)) = request::<Option<(u64, String)>>(&admin.agent, next.clone()).await?
+    {
+        if count > 0 {
+            error_line(&format!("==> Collected {count} deletions so far..."));
+        }
+        let deletions = decode(&deletions)?;
+        added.unconfirmed = admin.add(&admin.key.forget(number, &deletions)).await?.unconfirmed;
+        count += deletions.len() / DELETION_BYTES;
     }
-    Ok(())
-}
-
-fn is_far_off(seconds: &i64) -> bool {
-    seconds.unsigned_abs() > CLOCK_ERROR_MAX.as_secs()
+    out.line_unless_json(format!("==> Collected {}.", counted(count as u64, "old deletion")));
+    finish(&added, out)
 }
 
 async fn adopt(flags: &Flags, members: &[&str], out: &mut Output) -> Result {

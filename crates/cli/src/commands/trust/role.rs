@@ -32,6 +32,7 @@ pub(super) async fn run(flags: &Flags, name: &str, out: &mut Output) -> Result {
     }
 
     let mut admin = Admin::connect(flags).await?;
+    admin.require_peers(flags, |_| false)?;
     if flags.is_on("dry-run") {
         return preview(flags, &admin, name, out);
     }

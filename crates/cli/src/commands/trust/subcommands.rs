@@ -52,9 +52,9 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         name: "collect",
         synopsis: "Forget old tombstones, and sign unsigned values",
         about: "Forget the tombstones of keys that were deleted longer ago than deletion_retention, and sign the \
-            agent's values that lack a valid signature. The agent first checks that every member has the same values.",
+            agent's values that lack a valid signature. No other key is affected, so members may be down.",
         output: SIGNED_VALUES,
-        failure: "A member is down or has different values, or the agent's clock is wrong. Nothing was collected.",
+        failure: "A member runs a release before 0.4, or the agent retains values that you should check first.",
         examples: &[("serf trust collect", "Make room for new keys.")],
         ..Subcommand::PLAIN
     },

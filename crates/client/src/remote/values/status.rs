@@ -36,6 +36,12 @@ pub struct Status {
     pub foreign: Vec<String>,
     /// Whether at least half of the live members are foreign.
     pub apart: bool,
+    /// While there are foreign members: the date of the first write in the agent's cluster, and in theirs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub began: Option<String>,
+    /// See [`Status::began`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub foreign_began: Option<String>,
     /// The number of live keys.
     pub keys: usize,
     /// The bytes of the live keys and their values.

@@ -97,10 +97,16 @@ pub fn is_copied_data_dir(config: &Config) -> bool {
     config.data_dir.as_ref().is_some_and(|path| state::is_copy(path, &claimant(config)))
 }
 
+/// The node that has last used the data directory, unless the directory is known to be a copy. It changes nothing.
+#[cfg(feature = "services")]
+pub fn last_owner(config: &Config) -> Option<state::LastOwner> {
+    state::last_owner(config.data_dir.as_ref()?, &claimant(config))
+}
+
 /// The name under which the data directory was last used, if the node would count as renamed. It changes nothing.
 #[cfg(feature = "services")]
 pub fn former_name(config: &Config) -> Option<serfdom_proto::swim::Name> {
-    state::former_name(config.data_dir.as_ref()?, &claimant(config))
+    last_owner(config).map(|owner| owner.name).filter(|name| *name != config.gossip.name)
 }
 
 impl OpenFiles {

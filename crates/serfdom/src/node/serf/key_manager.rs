@@ -173,6 +173,11 @@ impl KeyManager<'_> {
         self.exchange().is_ok_and(|exchange| exchange.predates_revocation(&self.local()[0], invitation))
     }
 
+    /// The invitation of the admin that has signed for the primary key.
+    pub fn signer(&self) -> Option<u64> {
+        self.exchange().ok()?.signer_of(&self.local()[0])
+    }
+
     /// The invitations that a rotation has excluded, so that they fetch no key.
     pub fn excluded_invitations(&self) -> Vec<u64> {
         self.exchange().map(|exchange| exchange.excluded(&self.local()[0])).unwrap_or_default()

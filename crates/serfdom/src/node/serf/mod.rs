@@ -442,6 +442,12 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         self.read(Node::absent_members)
     }
 
+    /// See [`Node::expired_members`].
+    #[doc(hidden)]
+    pub fn expired_members(&self) -> Vec<Name> {
+        self.read(Node::expired_members)
+    }
+
     /// Follows the member list. A change of a [condition](Serf::conditions) or of a [run ID](Member::run_id) counts too.
     pub fn watch_members(&self) -> MemberWatch<I, A> {
         self.inner.members.watch()

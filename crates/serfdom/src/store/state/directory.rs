@@ -23,6 +23,8 @@ use crate::store::state::file::{OnDamage, StateFile};
 use crate::store::state::format::{End, ReadError, Tail};
 use crate::store::state::lock::{Lock, open_private};
 use crate::store::state::logging::describe;
+#[cfg(feature = "services")]
+use crate::store::state::owner::LastOwner;
 use crate::store::state::owner::{Claimant, OWNER_FILE, Owner, birth_of_lock};
 
 const STATE_FILE: &str = "state.log";
@@ -94,7 +96,7 @@ impl DataDir {
             }
             Err(error) => directory.survive(error)?,
         }
-        directory.compare_owner();
+        directory.compare_owner()?;
         Ok(directory)
     }
 
@@ -154,8 +156,9 @@ impl DataDir {
     }
 
     /// Compares the node with the last owner of the directory.
-    fn compare_owner(&mut self) {
+    fn compare_owner(&mut self) -> Result<(), DataDirError> {
         self.owner = Owner::of_directory(&self.options.claimant, &self.path);
+        self.owner.installation = getrandom::u64().ok();
         self.saved_owner = Owner::read(&self.path);
         let Some(last) = self.saved_owner.clone() else {
             let path = self.path.join(OWNER_FILE);
@@ -164,13 +167,22 @@ impl DataDir {
                     "so the node cannot tell whether the directory was copied or its name has changed";
                 log::warn!(target: "serf", "{} is damaged, unreadable or newer, {effect}", path.display());
             }
-            return;
+            return Ok(());
         };
+
+        if self.owner.name == last.name && (self.options.claimant.has_running_original || last.is_duplicate) {
+            // Without this note, a service manager would start the copy again until the original reboots.
+            self.owner = last;
+            self.owner.is_duplicate = true;
+            self.save_owner();
+            return Err(DataDirError::Duplicate { path: self.path.clone() });
+        }
 
         self.owner.has_moved = last.has_moved || self.owner.is_in_other_cluster(&last);
 
         let is_copy = self.options.claimant.has_running_original || self.owner.is_copy_of(&last);
         if self.owner.name == last.name {
+            self.owner.installation = last.installation.or(self.owner.installation);
             self.former_name = last.former_name;
         } else if !is_copy && !last.has_foreign_snapshot {
             self.owner.former_name = Some(last.name.clone());
@@ -181,6 +193,7 @@ impl DataDir {
             self.has_foreign_member_state = is_copy;
             self.stay_apart(is_copy);
         }
+        Ok(())
     }
 
     /// Keeps a copied directory from joining the cluster of the original.
@@ -245,6 +258,7 @@ impl DataDir {
             stored.member_state = None;
         }
         stored.former_name = self.former_name.clone();
+        stored.installation = self.owner.alias();
         stored.has_moved = self.owner.has_moved;
         stored.is_damaged = self.is_damaged;
         stored
@@ -345,14 +359,17 @@ impl DataDir {
 /// Whether a directory is a copy of that of another node. It changes nothing.
 pub(crate) fn is_copy(directory: &Path, claimant: &Claimant) -> bool {
     let owner = Owner::of_directory(claimant, directory);
-    Owner::read(directory).is_some_and(|last| claimant.has_running_original || owner.is_copy_of(&last))
+    Owner::read(directory).is_some_and(|last| {
+        (claimant.has_running_original && last.name != owner.name) || owner.is_copy_of(&last)
+    })
 }
 
-/// The name of the last owner of a directory, if the node would count as renamed. It changes nothing.
+/// The last owner of a directory, if it could prove that the directory is a copy. `None` if that is known already. It
+/// changes nothing.
 #[cfg(feature = "services")]
-pub(crate) fn former_name(directory: &Path, claimant: &Claimant) -> Option<Name> {
-    let last = Owner::read(directory)?;
-    (last.name != claimant.name && !is_copy(directory, claimant)).then_some(last.name)
+pub(crate) fn last_owner(directory: &Path, claimant: &Claimant) -> Option<LastOwner> {
+    let last = Owner::read(directory).filter(|last| !last.is_duplicate && !is_copy(directory, claimant))?;
+    Some(LastOwner { installation: last.alias()?, name: last.name })
 }
 
 /// Reads the state file of a directory up to its end or its damage. It changes nothing.

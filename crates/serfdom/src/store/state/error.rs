@@ -27,6 +27,17 @@ pub enum DataDirError {
         /// The directory.
         path: PathBuf,
     },
+    /// The directory is a copy, and the agent has found its original running under the same name.
+    #[error(
+        "the data directory {directory} is a copy, and its original was running under the same node name: give this node another \
+         name. If it should replace the original for good, stop that one and delete {directory}/owner",
+        directory = .path.display()
+    )]
+    #[non_exhaustive]
+    Duplicate {
+        /// The directory.
+        path: PathBuf,
+    },
     /// A later version of Serfdom has written the state file.
     #[error(
         "{} has format {version}, and this program reads formats up to {VERSION}: run a newer program, or {MOVE_AWAY}",

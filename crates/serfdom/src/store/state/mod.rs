@@ -30,11 +30,13 @@ use tokio::sync::mpsc;
 #[cfg(feature = "config")]
 pub(crate) use self::directory::create as create_directory;
 #[cfg(feature = "services")]
-pub(crate) use self::directory::former_name;
+pub(crate) use self::directory::last_owner;
 pub(crate) use self::directory::{DataDir, Options, is_copy, read};
 pub use self::error::DataDirError;
 pub(crate) use self::file::OnDamage;
 pub(crate) use self::owner::Claimant;
+#[cfg(feature = "services")]
+pub use self::owner::LastOwner;
 pub(crate) use self::problems::Problems;
 use crate::mutex::Mutex;
 use crate::runtime::{Runtime, unblock};

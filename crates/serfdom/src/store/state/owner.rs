@@ -28,7 +28,7 @@ pub(crate) struct Claimant {
     pub(crate) label: Vec<u8>,
     pub(crate) keys: Vec<Key>,
     pub(crate) has_join_addresses: bool,
-    /// Whether the last owner of the directory has just answered a ping.
+    /// Whether a node has just answered a ping for the installation ID in the directory.
     pub(crate) has_running_original: bool,
 }
 
@@ -94,6 +94,8 @@ pub(super) fn machine_of(directory: &Path) -> Option<u64> {
 pub(super) struct Owner {
     pub(super) name: Name,
     pub(super) identity: String,
+    /// Random, and new for each name. Releases before 0.4 write none.
+    pub(super) installation: Option<u64>,
     /// See [`birth_of_lock`]. A copy on another file system may get the same inode.
     pub(super) birth: Option<u128>,
     /// See [`machine_of`].
@@ -108,6 +110,19 @@ pub(super) struct Owner {
     pub(super) former_name: Option<Name>,
     /// The directory is a copy, and the snapshot is still that of the original.
     pub(super) has_foreign_snapshot: bool,
+    /// The directory is a copy whose original was running under the same name.
+    pub(super) is_duplicate: bool,
+}
+
+/// The node that has last used a data directory.
+#[cfg(feature = "services")]
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct LastOwner {
+    /// Its name.
+    pub name: Name,
+    /// It answers pings for this ID, which no other installation has.
+    pub installation: Name,
 }
 
 impl Owner {
@@ -130,11 +145,17 @@ impl Owner {
         self.keys = parts.map(|(first, rest)| hash(*first, rest)).collect();
     }
 
+    /// The installation ID in the form of a node's name.
+    pub(super) fn alias(&self) -> Option<Name> {
+        self.installation.map(|id| format!("installation {id:016x}").into())
+    }
+
     /// Whether the directory of `self` is a copy of that of `last`.
     pub(super) fn is_copy_of(&self, last: &Self) -> bool {
         let has_other_birth = self.birth.zip(last.birth).is_some_and(|(now, before)| now != before);
         let has_other_machine = self.machine.zip(last.machine).is_some_and(|(now, before)| now != before);
-        self.name != last.name && (self.identity != last.identity || has_other_birth || has_other_machine)
+        let is_elsewhere = self.identity != last.identity || has_other_birth || has_other_machine;
+        self.name != last.name && (is_elsewhere || last.is_duplicate)
     }
 
     /// Whether the node could not have exchanged a message with `last`.
@@ -163,6 +184,7 @@ impl Owner {
             format!("directory {}", self.identity),
             format!("label {:016x}", self.label),
         ];
+        lines.extend(self.installation.map(|id| format!("installation {id:016x}")));
         lines.extend(self.birth.map(|birth| format!("birth {birth}")));
         lines.extend(self.machine.map(|machine| format!("machine {machine:016x}")));
         lines.extend(self.keys.iter().map(|key| format!("key {key:016x}")));
@@ -174,6 +196,9 @@ impl Owner {
         }
         if self.has_foreign_snapshot {
             lines.push("pending snapshot".to_owned());
+        }
+        if self.is_duplicate {
+            lines.push("pending name".to_owned());
         }
 
         let body = format!("{FIRST_LINE}{}\n", lines.join("\n"));
@@ -192,6 +217,8 @@ impl Owner {
             match line.split_once(' ')? {
                 ("name", text) => owner.name = name(text)?,
                 ("directory", text) => owner.identity = text.to_owned(),
+                ("installation", text) => owner.installation = Some(u64::from_str_radix(text, 16).ok()?),
+                ("pending", "name") => owner.is_duplicate = true,
                 ("birth", text) => owner.birth = Some(text.parse().ok()?),
                 ("machine", text) => owner.machine = Some(u64::from_str_radix(text, 16).ok()?),
                 ("label", text) => owner.label = u64::from_str_radix(text, 16).ok()?,

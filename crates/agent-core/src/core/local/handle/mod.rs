@@ -15,7 +15,6 @@ use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::check::service::{Origin, ServiceCheck};
 use serfdom_discovery::check::{Check, Outcome};
 use serfdom_discovery::definition::{Definition, NODE_ID};
-use serfdom_discovery::health::DRAINED_TAG;
 use serfdom_discovery::local::actions::Target;
 use serfdom_discovery::local::error::{NoRoomAfterReload, RegistryError};
 use serfdom_discovery::local::handover::HandedLocal;
@@ -164,10 +163,17 @@ impl LocalNode {
         self.request_services(|local, now| Ok(local.deregister(id, Some(Box::new(guard)), now))).await
     }
 
-    /// Removes the services and the drain that come from the data directory, unless a client has set them again.
+    /// Sets the services aside that come from the data directory, unless a client has registered them again.
     pub(crate) async fn drop_restored(&self) {
         let ids: Vec<String> =
             self.shared.read(|local| local.services().restored().map(str::to_owned).collect());
+        if ids.is_empty() {
+            return;
+        }
+        if let Err(error) = self.files.keep_services_aside().await {
+            return log::warn!(target: "agent", "keeping the services of the original, because no copy of them can be saved: {error}");
+        }
+
         for id in ids {
             // A client may register the service while this call waits for its turn.
             let guard = |services: &Services, id: &str| {
@@ -176,12 +182,6 @@ impl LocalNode {
             let _ = self
                 .request_services(|local, now| Ok(local.deregister(&id, Some(Box::new(guard)), now)))
                 .await;
-        }
-
-        if self.files.take_restored_drain()
-            && let Err(error) = self.request_tags(TagChange::end_of_drain()).await
-        {
-            log::warn!(target: "agent", "failed to end the drain of the original: {error}");
         }
     }
 
@@ -349,10 +349,6 @@ impl LocalNode {
     // Requests
 
     pub(crate) async fn request_tags(&self, change: TagChange) -> Result<Changed, TagsError> {
-        if change.set.contains_key(DRAINED_TAG) || change.delete.iter().any(|key| key == DRAINED_TAG) {
-            self.files.take_restored_drain();
-        }
-
         let reply = self.request(|local, now| local.change_tags(change, now));
         self.receive(reply).await.ok_or(TagsError::ShuttingDown)?.map_err(TagsError::of)
     }

@@ -19,7 +19,7 @@ use serfdom_support::journal::{Durability, Journal, length_of, push_line};
 
 use super::error::ReadError;
 use super::stored::{FileState, Header};
-use super::unused::UnusedFile;
+use super::unused::{COPIED_LABEL, UnusedFile};
 
 const DOCUMENT_NAME: &str = "services.json";
 const LOG_NAME: &str = "services.log";
@@ -52,7 +52,7 @@ struct Content {
 }
 
 impl ServiceFiles {
-    /// A missing, damaged or copied file has no services. One that cannot be read, or has a newer format, is an error.
+    /// A missing or damaged file has no services, and a copied one only its drains. One that cannot be read, or has a newer format, is an error.
     pub(super) fn open(
         data_dir: &Path,
         is_copy: bool,
@@ -62,13 +62,11 @@ impl ServiceFiles {
         let mut content = read(&document, &log)?;
 
         if is_copy {
-            content = Content::default();
-            unused.extend(
-                [&document, &log]
-                    .into_iter()
-                    .filter(|path| path.exists())
-                    .map(|path| UnusedFile::copied(path)),
-            );
+            if content.stored.has_registrations() {
+                let existing = [&document, &log].into_iter().filter(|path| path.exists());
+                unused.extend(existing.map(|path| UnusedFile::copied(path)));
+            }
+            content.stored.keep_only_drains();
         }
         if let Some(warning) = content.warning {
             log::warn!(target: "agent", "{}: {warning}", document.display());
@@ -86,7 +84,7 @@ impl ServiceFiles {
             stored: content.stored,
             length: None,
             hash: 0,
-            is_outdated: content.has_log,
+            is_outdated: content.has_log || is_copy,
         })
     }
 
@@ -136,6 +134,15 @@ impl ServiceFiles {
         Ok(())
     }
 
+    /// Saves all services under the name that a start gives to the file of another node.
+    pub(super) fn keep_aside(&mut self) -> Result<(), FileError> {
+        self.merge()?;
+        let kept = serfdom::files::keep_aside(&self.document, COPIED_LABEL);
+        let kept = kept.map_err(FileError::of("copy", &self.document))?;
+        log::warn!(target: "agent", "the services of the original are no longer announced, and are kept in {}", kept.display());
+        Ok(())
+    }
+
     fn append(&mut self, change: &FileState) -> Result<(), FileError> {
         let mut lines = Vec::new();
         let is_first = self.log.is_removed();
@@ -146,6 +153,13 @@ impl ServiceFiles {
 
         if is_first { self.log.replace(&lines) } else { self.log.append(&lines, Durability::Synced) }
     }
+}
+
+/// The files with the services that a copied data directory has brought along.
+pub(crate) fn copied_services(data_dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let prefix = format!("{DOCUMENT_NAME}.{COPIED_LABEL}-");
+    let entries = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
+    entries.filter(move |it| it.file_name().to_string_lossy().starts_with(&prefix)).map(|it| it.path())
 }
 
 /// Checks that the services in a data directory can be read.

@@ -141,7 +141,29 @@ impl Document {
     }
 }
 
+impl FileService {
+    fn is_registered(&self) -> bool {
+        self.registered.is_some() || self.consul.is_some()
+    }
+}
+
 impl FileState {
+    /// Whether clients have stored anything but drains and reports.
+    pub(super) fn has_registrations(&self) -> bool {
+        self.services
+            .values()
+            .any(|it| it.is_registered() || !it.added_checks.is_empty() || it.weight.is_some())
+    }
+
+    /// Removes all but the drains of the node and of its configured services.
+    pub(super) fn keep_only_drains(&mut self) {
+        self.services.retain(|_, service| service.is_drained && !service.is_registered());
+        for service in self.services.values_mut() {
+            let drain_reason = mem::take(&mut service.drain_reason);
+            *service = FileService { is_drained: true, drain_reason, ..FileService::default() };
+        }
+    }
+
     pub(super) fn of(stored: Stored) -> serde_json::Result<Self> {
         let mut services = BTreeMap::new();
         for (id, service) in stored.services {

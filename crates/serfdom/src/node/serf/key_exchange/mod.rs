@@ -90,6 +90,11 @@ impl KeyExchange {
         self.local.proof_of(key).is_some_and(|proof| !proof.rotation.follows_revocation_of(invitation))
     }
 
+    /// The invitation of the admin that has signed for a key.
+    pub(super) fn signer_of(&self, key: &Key) -> Option<u64> {
+        self.local.proof_of(key).map(|proof| proof.signer)
+    }
+
     /// The invitations that get no key while this one is the primary key.
     pub(super) fn excluded(&self, primary: &Key) -> Vec<u64> {
         self.local.excluded(primary)
@@ -130,6 +135,8 @@ impl KeyExchange {
         let keys = local.keys().await?;
         let mut current: Vec<_> = keys.iter().map(key_fingerprint).collect();
         current.extend(local.used_keys.lock().iter());
+        // An admin may sign for the current key again.
+        current.retain(|fingerprint| *fingerprint != key_fingerprint(key));
         let records = local.read(Records::of).await?;
 
         let mut excluded = [excluded, &local.excluded(&keys[0])[..]].concat();

@@ -160,10 +160,9 @@ fn copy_drops_the_member_state_and_uses_no_snapshot_elsewhere_until_it_has_a_joi
         let options = Options { claimant, snapshot_path: Some(snapshot.clone()), ..Options::default() };
         let mut opened = DataDir::open(copy.path(), options).unwrap();
 
-        assert_eq!(
-            (opened.to_stored(), opened.has_foreign_snapshot()),
-            (Stored::default(), !has_join_addresses)
-        );
+        let stored = opened.to_stored();
+        assert_eq!((stored.member_state, stored.former_name), (None, None));
+        assert_eq!(opened.has_foreign_snapshot(), !has_join_addresses);
         opened.claim().unwrap();
     }
     assert!(snapshot.exists() && !state::is_copy(copy.path(), &claimant("rescue", "", &[])));
