@@ -19,8 +19,11 @@ def play(arguments: argparse.Namespace, seed: int, cluster: Cluster) -> None:
     cluster.settings = {"deletion_retention": "1s", "bind": "0.0.0.0"} | dict(setting.split("=", 1) for setting in arguments.set)
     cluster.disk_size = "8m"
 
+    needs = {"collect": cluster.has_roles, "site": cluster.has_sites}
+    faults = arguments.fault or [fault for fault in FAULTS if needs.get(fault, True)]
+
     cluster.create(arguments.agents)
-    Rounds(cluster, seed, arguments.deadline).play(arguments.rounds, arguments.fault or FAULTS)
+    Rounds(cluster, seed, arguments.deadline).play(arguments.rounds, faults)
 
 
 def job(arguments: argparse.Namespace, seed: int) -> Job:

@@ -23,6 +23,19 @@ class Faults:
         self.note = workload.journal.note
         self.command = workload.command
         self.has_unfinished_revocation = False
+        self.counts = workload.journal.counts
+        # The fault that is being played.
+        self.current = ""
+
+    def _took_effect(self) -> None:
+        self.counts[f"effect of {self.current}"] += 1
+
+    def _run(self, machine: Machine, name: str, arguments: str = "") -> str:
+        """Like `command`, and counts a success as the effect of the current fault."""
+        refusal = self.command(machine, name, arguments)
+        if machine in self.cluster.running and not refusal:
+            self._took_effect()
+        return refusal
 
     def kill(self) -> None:
         self.cluster.stop(self._pick("kill -9"))
@@ -42,12 +55,12 @@ class Faults:
         self.cluster.reboot(self._pick(f"reboot with {how.name}"), how)
 
     def restart(self) -> None:
-        for machine in self._pick("restart up to three of")[:3]:
-            self.command(machine, "restart", "-timeout=15s")
+        for machine in self._choose("restart up to three of")[:3]:
+            self._run(machine, "restart", "-timeout=15s")
 
     def restart_cluster(self) -> None:
         batch = 1 + len(self.cluster.machines) // 10
-        self.command(self.cluster.admin, "restart -cluster", f"-timeout=15s -at-a-time={batch}")
+        self._run(self.cluster.admin, "restart -cluster", f"-timeout=15s -at-a-time={batch}")
 
     def churn(self) -> None:
         self._replace(self._pick("replace", spare=SEED_COUNT))
@@ -62,6 +75,7 @@ class Faults:
         self.cluster.start(extra)
         time.sleep(self.random.choice((0, 5)))
         self.cluster.destroy(extra)
+        self._took_effect()
 
     def move(self) -> None:
         for machine in self._pick("new address for", spare=SEED_COUNT):
@@ -87,6 +101,8 @@ class Faults:
         machines = [machine for machine in self.cluster.machines if machine.settings.get("site") == site]
         self.note(f"cut off the site {site}: {machines}")
         self.cluster.cut_off(machines)
+        if machines:
+            self._took_effect()
 
     def blackout(self) -> None:
         lost = self._pick("power off all machines, and replace", spare=SEED_COUNT)
@@ -95,23 +111,41 @@ class Faults:
 
     def rotate(self) -> None:
         if self.cluster.has_roles:
-            self.command(self.cluster.admin, "keys -rotate")
+            self._run(self.cluster.admin, "keys -rotate")
         else:
             self._change_key("keys -rotate")
 
     def revoke(self) -> None:
-        # The spot machines share an invitation, so they cannot be revoked one by one.
-        named = [machine for machine in self.cluster.machines[SEED_COUNT:] if machine.name.startswith("n")]
-        if not named:
+        # The spot machines share an invitation, so the victim is a new machine with one of its own.
+        cluster = self.cluster
+        if not self._is_whole("revoke"):
             return
+        victim = cluster.add()
+        if cluster.has_roles:
+            invitation = cluster.admin.attempt(f"invite {victim} -role=web")
+            if invitation.returncode:
+                self.note(f"no revocation, because `serf invite` has failed: {invitation.stderr}")
+                cluster.destroy([victim])
+                return
+            victim.settings["identity"] = json.loads(invitation.stdout)["identity"]
+        cluster.start([victim])
 
-        victim = self.random.choice(named)
-        if self.cluster.has_roles:
+        if cluster.has_roles:
             self._change_key("revoke", victim.name)
         else:
             self._change_key("keys -rotate", f"-exclude={victim}")
-        self.note(f"replace {victim}")
-        self._replace([victim])
+        cluster.destroy([victim])
+
+    def collect(self) -> None:
+        admin = self.cluster.admin
+        if self.cluster.has_roles and admin in self.cluster.running:
+            before = self._deletions(admin)
+            self.command(admin, "trust collect")
+            if self._deletions(admin) < before:
+                self._took_effect()
+
+    def _deletions(self, machine: Machine) -> int:
+        return int(json.loads(machine.attempt("kv status -format=json").stdout or "{}").get("deletions", 0))
 
     def lease(self) -> None:
         for machine in self._pick("new address under the running agents of", spare=SEED_COUNT):
@@ -119,19 +153,28 @@ class Faults:
 
     def clone(self) -> None:
         """The machines have no IDs, so a clone looks like a renamed machine unless it can reach its original."""
-        for original in self._pick("clone the first of", spare=1)[:1]:
+        for original in self._choose("clone the first of", spare=1)[:1]:
             if self.cluster.network.is_cut or not Path(original.name, "data/owner").exists():
                 return
             clone = self.cluster.clone(original)
+            clone.is_drained = Path(clone.name, "data/snapshot.drained").exists()
             self.cluster.start([clone])
             # With the key of an old image, they meet only after the join. The next fault might destroy the original.
-            lasting_problems(lambda clone=clone: [] if "is a clone" in clone.log() else [clone.name], 15)
+            if not lasting_problems(lambda clone=clone: [] if "is a clone" in clone.log() else [clone.name], 15):
+                self._took_effect()
 
     def fill(self) -> None:
         for machine in self._pick("fill the disks of"):
             machine.fill_disk()
 
     def _pick(self, action: str, spare: int = 0) -> list[Machine]:
+        """Like `_choose`, for a fault that always hits the chosen machines."""
+        chosen = self._choose(action, spare)
+        if chosen:
+            self._took_effect()
+        return chosen
+
+    def _choose(self, action: str, spare: int = 0) -> list[Machine]:
         """Chooses up to half of the running machines, but none of the first `spare`."""
         pool = [machine for machine in self.cluster.running if machine not in self.cluster.machines[:spare]]
         count = self.random.randint(1, max(1, len(pool) // 2))
@@ -144,8 +187,8 @@ class Faults:
         self.ledger.lose_disks(machines)
         self.cluster.start([self.cluster.add("spot", old.host if same_address else None) for old in machines])
 
-    def _change_key(self, command: str, arguments: str = "") -> None:
-        """All machines must be there. One that is away could miss the key or retain a value, and so need an operator."""
+    def _is_whole(self, command: str) -> bool:
+        """Whether all machines are there. One that is away could miss the key or retain a value, and so need an operator."""
         cluster = self.cluster
 
         def unlisted() -> list[str]:
@@ -154,12 +197,18 @@ class Faults:
 
         if any(machine.has_full_disk for machine in cluster.machines):
             self.note(f"no `serf {command}`, because a disk is full")
-            return
+            return False
         if cluster.network.is_cut or cluster.running != cluster.machines or lasting_problems(unlisted, 15):
             self.note(f"no `serf {command}`, because a machine is away")
+            return False
+        return True
+
+    def _change_key(self, command: str, arguments: str = "") -> None:
+        cluster = self.cluster
+        if not self._is_whole(command):
             return
 
-        refusal = self.command(cluster.admin, command, arguments)
+        refusal = self._run(cluster.admin, command, arguments)
         # An admin with possibly stale values can only begin a revocation, because it must sign the victim's values again.
         self.has_unfinished_revocation |= command == "revoke" and "serf kv accept" in refusal
         # With invitations, new machines keep starting with the first key, as from an old image.

@@ -41,18 +41,26 @@ class Rounds:
             for _ in range(count):
                 self.play_round(faults)
                 self.journal.counts["rounds passed"] += 1
+            idle = [fault for fault in faults if not self.effects(fault)]
+            assert count < len(faults) or not idle, f"these faults have never taken effect: {idle}"
         finally:
             self.journal.note(f"total: {dict(sorted(self.journal.counts.items()))}")
+
+    def effects(self, fault: str) -> int:
+        return self.journal.counts[f"effect of {fault}"]
 
     def play_round(self, faults: list[str]) -> None:
         self.number += 1
         self.journal.note(f"== round {self.number}")
-        if self.random.random() < 0.5 and self.cluster.has_roles:
-            self.workload.command(self.cluster.admin, "trust collect")
         self.workload.run(3)
 
-        for fault in self.random.choices(faults, k=self.random.randint(1, 3)):
+        # Some faults need a whole cluster, so each round begins with one that has taken effect least often.
+        least = min(self.effects(fault) for fault in faults)
+        first = self.random.choice([fault for fault in faults if self.effects(fault) == least])
+
+        for fault in [first, *self.random.choices(faults, k=self.random.randint(0, 2))]:
             self.journal.counts["faults"] += 1
+            self.faults.current = fault
             getattr(self.faults, fault)()
             self.workload.run(3)
             time.sleep(self.random.choice(FAULT_DURATIONS))
