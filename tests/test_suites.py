@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from pytest import mark
 from scripts import ROOT, run_script
+from testbed.resolver_packages import UNPACK_COMMAND
 
 INTEGRATION = ROOT / "tests/integration"
 # .ci/run builds the same commits.
@@ -48,7 +49,7 @@ def released_program(commit):
     suite("discovery/files.py", mark.discovery),
     suite("discovery/free_names.py", mark.discovery),
     suite("discovery/https.py", mark.discovery),
-    suite("discovery/resolvers.py", mark.discovery, mark.on_host),
+    suite("discovery/resolvers.py", mark.discovery, mark.builds(UNPACK_COMMAND)),
     suite("discovery/services.py", mark.discovery),
     suite("doctor.py", mark.monitoring),
     suite("guides/canary.py", mark.guides, mark.discovery),

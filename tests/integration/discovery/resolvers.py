@@ -8,25 +8,19 @@ import shutil
 import socket
 import subprocess
 import sys
-import tempfile
 from contextlib import contextmanager
 from pathlib import Path
 from urllib.request import Request
 
 from harness import HTTP, TIMEOUT, get, isolate, run, start, until, write
 from run import block
+from testbed.resolver_packages import BUS, UNPACKED, environment, unpack
 
 REQUIRED = ["apt-get", "dbus-daemon", "dig", "dnsmasq", "haproxy", "ip", "unbound"]
-# Installed, these would replace the resolver of the machine. They are only unpacked.
-PACKAGES = "bind9 bind9-libs libsystemd-shared systemd-resolved"
-UNPACKED = Path(__file__).resolve().parents[3] / "target/resolvers"
 # The network has addresses for documentation, which the agent treats as public. It has no route to any other.
 AGENT, SECOND, OWN, MEMBER, STRANGER = (f"203.0.113.{number}" for number in range(1, 6))
 AGENT_6, SECOND_6, MEMBER_6 = (f"2001:db8::{number}" for number in (1, 2, 4))
 REMOTE = "ip netns exec remote"
-BUS = """<busconfig><type>system</type><listen>unix:path=/run/dbus/system_bus_socket</listen>
-<policy context="default"><allow user="*"/><allow own="*"/><allow send_destination="*"/><allow receive_sender="*"/></policy>
-</busconfig>"""
 
 
 @contextmanager
@@ -251,10 +245,9 @@ def isolated(serf):
     # Without this, BIND and Unbound would try to reach the public root servers.
     write("/etc/root.hints", f". 3600 NS root.\nroot. 3600 A {AGENT}\n")
     shutil.copy(serf, "bin/serf")
-    libraries = ":".join(f"{path}:{path}/systemd" for path in UNPACKED.glob("usr/lib/*-linux-*"))
-    path = f"{os.getcwd()}/bin:{UNPACKED}/usr/bin:{UNPACKED}/usr/sbin:{os.environ['PATH']}"
+    variables = environment(f"{os.getcwd()}/bin")
     os.environ.clear()
-    os.environ.update(PATH=path, LD_LIBRARY_PATH=libraries, HOME=os.getcwd())
+    os.environ.update(variables, HOME=os.getcwd())
     create_network()
 
     start("dns", f"serf agent -node=dns -bind={AGENT} -dns-addr=0.0.0.0:8600 -consul-addr=127.0.0.1:8500")
@@ -278,15 +271,7 @@ def isolated(serf):
         print(f"ok: {test.__name__}")
 
 
-def unpack_packages():
-    UNPACKED.parent.mkdir(exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=UNPACKED.parent) as directory:
-        script = f"apt-get download -qq {PACKAGES}; for package in *.deb; do dpkg -x $package root; done"
-        subprocess.run(["sh", "-ec", script], cwd=directory, check=True)
-        Path(directory, "root").rename(UNPACKED)
-
-
 if __name__ == "__main__":
-    if not UNPACKED.exists() and shutil.which("apt-get"):
-        unpack_packages()
+    if shutil.which("apt-get"):
+        unpack()
     sys.exit(isolate(isolated, "PATH/TO/serf", REQUIRED))
