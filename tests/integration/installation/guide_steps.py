@@ -15,7 +15,7 @@ from dataclasses import dataclass
 NAMES = ["web-1", "web-2", "web-3"]
 PART = re.compile(
     r"(?:(?P<append>Add to\s)?`(?P<path>/[^`\n]+)`:\n\n)?^(?P<fence> *(?:```|~~~))(?P<language>[^\n]*)\n(?P<code>.*?)^(?P=fence)"
-    r"|\*\*(?P<bold>.+?)\*\*|^(?P<heading>#+ )", re.DOTALL | re.MULTILINE)
+    r"|\*\*(?P<bold>.+?)\*\*|^#+ (?P<heading>[^\n]+)", re.DOTALL | re.MULTILINE)
 VERB = re.compile(r"Cut the power|Switch on|Replace|Copy")
 
 
@@ -30,6 +30,7 @@ class Action:
 @dataclass
 class Block:
     place: str
+    heading: str
     machines: list
     language: str
     text: str
@@ -41,12 +42,13 @@ def steps(page, not_run):
     """The steps of a page. `not_run` has the beginnings of the blocks to leave out; any other block must be a step."""
     text = page.read_text()
     found, selected, unused = [], [], set(not_run)
+    heading = ""
     for part in PART.finditer(text):
         line = text.count("\n", 0, part.start()) + 1
         place = f"{page.name}:{line}"
 
         if part["heading"]:
-            selected = []
+            heading, selected = part["heading"], []
         elif part["bold"]:
             bold = " ".join(part["bold"].split())
             named = NAMES if "all machines" in bold else list(dict.fromkeys(re.findall(r"`(web-\d)[`.]", bold)))
@@ -61,7 +63,7 @@ def steps(page, not_run):
             assert selected, f"{place}: the block has no machine; name one in bold, or list the block with a reason"
             assert part["path"] or part["language"] == "sh" or (part["language"] == "console" and part["code"].startswith("$ ")), \
                 f"{place}: the block is no file and no command; name its file, or list it with a reason"
-            found.append(Block(place, selected, part["language"], part["code"], part["path"], bool(part["append"])))
+            found.append(Block(place, heading, selected, part["language"], part["code"], part["path"], bool(part["append"])))
 
     assert not unused, f"{page.name} has no block that begins with {unused}"
     assert found, f"{page.name} has no step"
