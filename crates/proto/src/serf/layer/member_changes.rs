@@ -121,10 +121,10 @@ impl Layer {
         let cx = &mut self.cx;
         let name = &change.identity.name;
         if let Some(moved) = previous.as_ref().filter(|it| !it.addr.same_socket(&change.identity.addr)) {
-            self.disputes.record_move(cx.now(), name, &moved.addr);
+            self.conflict.disputes.record_move(cx.now(), name, &moved.addr);
         }
         if change.is_departure() {
-            self.disputes.close(name);
+            self.conflict.disputes.close(name);
             self.queries.stop_waiting_for(cx, name);
             self.requests.stop_waiting_for(cx, name);
             cx.streams.remove_waiting(|message| message.to.name() == name.as_bytes());
@@ -207,12 +207,11 @@ impl Layer {
 
     /// Handles the end of the time in which the cluster listed this node's name at another address.
     pub(crate) fn name_regained(&mut self) {
-        self.disputes.explain_by_move(self.cx.now(), self.cx.name());
+        self.conflict.disputes.explain_by_move(self.cx.now(), self.cx.name());
         self.gossip_own_state();
     }
 
     pub(super) fn name_claimed_twice(&mut self, existing: &swim::Member, other: &Address) {
-        self.disputes.record_claim(self.cx.now(), &existing.name, other);
         if self.cx.enforces_roles() {
             self.verified_events.ask_claimant(&mut self.cx, &existing.name, other);
         }

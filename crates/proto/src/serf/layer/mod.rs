@@ -33,7 +33,6 @@ use crate::serf::joins::{JoinRequest, Joiner, Joins};
 use crate::serf::keys::{KeyAnswer, KeyQueries, KeyStep};
 use crate::serf::member::{NodeState, Status};
 use crate::serf::members::Members;
-use crate::serf::members::disputes::Disputes;
 use crate::serf::members::name_conflict::NameConflict;
 use crate::serf::message::encode;
 use crate::serf::output::broadcast::QueueKind;
@@ -76,7 +75,6 @@ pub(crate) struct Layer {
     sites: LostSites,
     site_flapping: Flapping,
     conflict: NameConflict,
-    disputes: Disputes,
     joins: Joins,
     recovery: Recovery,
     cutoff: Cutoff,
@@ -121,7 +119,6 @@ impl Layer {
             sites: LostSites::default(),
             site_flapping: Flapping::default(),
             conflict: NameConflict::default(),
-            disputes: Disputes::default(),
             joins: Joins::default(),
             recovery: Recovery::new(&cx),
             cutoff: Cutoff::new(config),
@@ -152,7 +149,7 @@ impl Layer {
         self.queries.restore(&snapshot);
         self.recovery.restore(&self.cx, &snapshot, self.former_name.as_ref());
         if let Some((me, former)) = snapshot.known.iter().find(|(name, _)| name == self.cx.name()) {
-            self.disputes.record_move(self.cx.now(), me, former);
+            self.conflict.disputes.record_move(self.cx.now(), me, former);
         }
 
         let restored = self.clocks();
@@ -279,7 +276,7 @@ impl Layer {
             cut_off: !self.recovery.silent().is_empty(),
             absent: self.absent_count,
             possibly_stale: self.patience.is_over(),
-            disputed_names: self.disputes.count(self.cx.now()),
+            disputed_names: self.conflict.disputes.count(self.cx.now()),
             health_score: gossip.health(),
             member_time: self.members.time(),
             event_time: self.events.time(),

@@ -17,7 +17,7 @@
 //! also have the kind of intent. Nothing in it is gossiped on.
 
 pub(super) mod admission;
-pub(super) mod disputes;
+mod disputes;
 mod doubts;
 pub(super) mod intents;
 mod log;

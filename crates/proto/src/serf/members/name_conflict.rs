@@ -1,4 +1,4 @@
-//! Name conflict resolution. When another node claims the name of this node, this node queries the members
+//! Decides who owns a name that two addresses claim. When another node claims the name of this node, this node queries the members
 //! for their address under the name. It shuts down if more than half of all live members have another
 //! address.
 //!
@@ -16,6 +16,7 @@ use crate::serf::context::Context;
 use crate::serf::event::Event;
 use crate::serf::joins::Joins;
 use crate::serf::member::{Member, Versions};
+use crate::serf::members::disputes::Disputes;
 use crate::serf::members::table::Table;
 use crate::serf::message::{decode, encode};
 use crate::serf::query::{INTERNAL_PREFIX, Query};
@@ -61,9 +62,10 @@ enum Stage {
     NameLost,
 }
 
-/// The resolution of a conflict about the name of this node.
+/// The claims on all names, and the resolution of one on the name of this node.
 #[derive(Debug, Default)]
 pub(crate) struct NameConflict {
+    pub(crate) disputes: Disputes,
     stage: Stage,
 }
 
@@ -76,12 +78,13 @@ impl NameConflict {
     /// Logs that a node at the address `other` claims the name of a member. The gossip layer keeps the known
     /// one. Returns the query to start if the name is that of this node, and no resolution is running.
     pub(crate) fn report(
-        &self,
+        &mut self,
         cx: &mut Context,
         table: &Table,
         existing: &Identity,
         other: &Address,
     ) -> Option<Query> {
+        self.disputes.record_claim(cx.now(), &existing.name, other);
         cx.stats.conflicts += 1;
         // The policy is called for other members too.
         let resolves = is_resolution_enabled(cx, table, existing, other);
