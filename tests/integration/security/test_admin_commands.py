@@ -502,7 +502,8 @@ def test_collection_on_an_admin_with_a_wrong_clock_ends_only_the_deleted_key(clu
 
     n2.command("kv delete -copies=3 k0")
     until("the deletion", lambda: "k0=old" not in n1.values())
-    n1.attempt("trust collect")
+    # Its peers refuse its calls, so they confirm nothing.
+    n1.attempt("trust collect -force")
     assert has_stored(n1, "collected/")
 
     n2.command("kv put k3 new")

@@ -331,11 +331,11 @@ fn copy_of_a_data_directory_stays_apart_and_announces_nothing_of_the_original() 
     rescue.start(&[]);
 
     wait_value(&rescue, "key", "backup");
-    assert_eq!(rescue.members(), [("rescue".to_owned(), "alive".to_owned(), String::new())]);
+    assert_eq!(rescue.members(), [("rescue".to_owned(), "alive".to_owned(), "drained=true".to_owned())]);
     assert!(instance(&rescue, "web").is_null());
     assert_eq!(peer.status_of("rescue"), None);
     assert_eq!(files(&rescue, "services.json.copied-").len(), 1);
-    assert_eq!(files(&rescue, "snapshot.drained.copied-").len(), 1);
+    assert!(rescue.path("data/snapshot.drained").exists());
     rescue.wait_log("belongs to the node whose data directory was copied");
 }
 

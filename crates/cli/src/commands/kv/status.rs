@@ -228,8 +228,15 @@ mod tests {
         status.wrong_clocks.insert("web".into(), -60);
         status.dropped = 1;
 
-        let remedies =
-            ["kv accept", "serf doctor", "kv merge", "Delete", "kv forget", "60 s behind", "kv import"];
+        let remedies = [
+            "kv accept",
+            "serf doctor",
+            "kv merge",
+            "Delete",
+            "kv forget",
+            "60 s behind",
+            "only the ones you need",
+        ];
         let problems = problems(&status);
         assert_eq!(problems.len(), remedies.len());
         for (problem, remedy) in problems.iter().zip(remedies) {

@@ -93,7 +93,7 @@ fn narrowing_a_role_or_revoking_a_group_needs_force_while_it_has_members() {
 }
 
 #[test]
-fn shutting_out_an_unverified_member_or_collecting_without_a_failed_one_needs_force() {
+fn shutting_out_an_unverified_member_needs_force_but_collecting_without_a_failed_one_does_not() {
     let ops = new_cluster(json!({}));
     let mut web = web_member(&ops, "web-1", json!({}));
     let _witness = web_member(&ops, "web-2", json!({}));
@@ -101,8 +101,7 @@ fn shutting_out_an_unverified_member_or_collecting_without_a_failed_one_needs_fo
 
     web.kill_after_probe_by(&ops);
     ops.wait_status("web-1", "failed");
-    assert_refused(&ops, "trust collect", "only these failed members have: web-1.");
-    assert!(succeed(&ops, "trust collect -force").contains("Collected the old deletions"));
+    assert!(succeed(&ops, "trust collect").contains("Collected 0 old deletions"));
 
     assert_refused(&ops, "revoke web-1", "without a valid invitation: legacy.");
     succeed(&ops, "revoke web-1 -force");
