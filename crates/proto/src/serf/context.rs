@@ -13,6 +13,7 @@ use crate::serf::member::NodeState;
 use crate::serf::output::broadcast::{QueueKind, Queues, depth_max};
 use crate::serf::output::outbox::Outbox;
 use crate::serf::output::streams::{StreamMessage, Streams};
+use crate::serf::state::entry::position;
 use crate::serf::stats::Stats;
 use crate::serf::tags::Tags;
 use crate::serf::trust::TrustError;
@@ -191,7 +192,7 @@ impl Context {
 
     /// The stamp up to which a collection may have ended the writes of this key.
     pub(crate) fn collected_floor(&self, key: &Name) -> u64 {
-        self.verifier.as_ref().map_or(0, |verifier| verifier.records.floor_of(key.as_bytes()))
+        self.verifier.as_ref().map_or(0, |verifier| verifier.records.floor_of(position(key.as_bytes())))
     }
 
     /// Checks that peers accept a message of this node. The audit mode only counts an error. `subject` is its kind.

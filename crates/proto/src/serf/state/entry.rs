@@ -6,6 +6,7 @@ use core::hash::Hasher;
 use crate::serf::state::limits::WRITER_MAX;
 use crate::serf::trust::proof::Statement;
 use crate::serf::trust::record::RECORD_SET;
+use crate::serf::trust::records::Records;
 use crate::serf::trust::{Credential, Proof, Record};
 use crate::swim::{Instant, Name};
 
@@ -70,6 +71,17 @@ impl Entry {
             Some(time) if time > self.time => self.stamp.min(time - 1),
             _ => self.stamp,
         }
+    }
+
+    /// Whether a collection has ended this entry.
+    pub(crate) fn is_covered_by(&self, records: &Records) -> bool {
+        self.stamp <= records.floor.all_until || self.is_deleted_by(records)
+    }
+
+    /// Whether a collection names a deletion of this key that is no older than this write.
+    pub(crate) fn is_deleted_by(&self, records: &Records) -> bool {
+        let stamp = self.written_at();
+        stamp <= records.collected_until() && records.has_deletion(position(self.key.as_bytes()), stamp)
     }
 
     /// What the proof of an entry in this set covers.

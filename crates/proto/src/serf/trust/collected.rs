@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use core::iter;
 use core::ops::Bound;
 
+use crate::trees::sort_by;
 use crate::vec_map::VecSet;
 
 /// What the key and the signature of a record take, counted in deletions.
@@ -50,6 +51,13 @@ impl Collection {
         let oldest = numbers.next().unwrap_or_default().min(number);
         let deletions = iter::from_fn(|| numbers.next().zip(numbers.next())).collect();
         Self { number, oldest, deletions }
+    }
+
+    /// The hashes of the keys are random already, so mixing them is enough.
+    pub(crate) fn hash(&self) -> u64 {
+        self.deletions
+            .iter()
+            .fold(self.oldest, |sum, (hash, stamp)| (sum.rotate_left(5) ^ hash).wrapping_add(*stamp))
     }
 
     pub(crate) fn value(&self) -> Vec<u8> {
@@ -113,7 +121,7 @@ impl Collected {
         }
 
         let mut sizes = self.sizes.clone();
-        crate::trees::sort_by(&mut sizes, |a, b| b.cmp(a));
+        sort_by(&mut sizes, |a, b| b.cmp(a));
         let number = sizes.first().map_or(1, |(newest, _)| newest + 1);
 
         let mut used = deletions.len() + RECORD_OVERHEAD;

@@ -5,7 +5,6 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::serf::state::entry::position;
 use crate::serf::trust::collected::Collection;
 use crate::serf::trust::floor::Floor;
 use crate::serf::trust::proof::{Proof, PublicKey, Statement, id_of};
@@ -141,9 +140,7 @@ impl Content {
             Self::Intent(intent) => format!("{INTENT_PREFIX}{:016x}", intent.invitation).into(),
             Self::Floor(_) => FLOOR_KEY.into(),
             // The hash keeps the records of two admins apart.
-            Self::Collection(it) => {
-                format!("{COLLECTION_PREFIX}{}-{:016x}", it.number, position(&it.value())).into()
-            }
+            Self::Collection(it) => format!("{COLLECTION_PREFIX}{}-{:016x}", it.number, it.hash()).into(),
         }
     }
 

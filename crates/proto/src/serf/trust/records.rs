@@ -4,7 +4,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::serf::query::INTERNAL_PREFIX;
-use crate::serf::state::entry::{Entry, position};
 use crate::serf::trust::collected::Collected;
 use crate::serf::trust::error::TrustError;
 use crate::serf::trust::floor::Floor;
@@ -140,24 +139,14 @@ impl Records {
         }
     }
 
-    /// The stamp that a new write of this key must exceed.
-    pub(crate) fn floor_of(&self, key: &[u8]) -> u64 {
-        self.collected.deleted_at(position(key)).unwrap_or_default().max(self.floor.stamp)
+    /// The stamp that a new write of the key with this hash must exceed.
+    pub(crate) fn floor_of(&self, hash: u64) -> u64 {
+        self.collected.deleted_at(hash).unwrap_or_default().max(self.floor.stamp)
     }
 
-    /// Whether a collection names a deletion of this key that is no older than this write.
-    pub(crate) fn has_deleted(&self, entry: &Entry) -> bool {
-        let stamp = entry.written_at();
-        if stamp > self.collected_until() {
-            return false;
-        }
-        let hash = position(entry.key.as_bytes());
+    /// Whether a collection names a deletion of the key with this hash, at or after this stamp.
+    pub(crate) fn has_deletion(&self, hash: u64, stamp: u64) -> bool {
         self.floor.has_deletion(hash, stamp) || self.collected.deleted_at(hash).is_some_and(|at| stamp <= at)
-    }
-
-    /// Whether a collection has ended this entry.
-    pub(crate) fn covers(&self, entry: &Entry) -> bool {
-        entry.stamp <= self.floor.all_until || self.has_deleted(entry)
     }
 
     /// No collection says anything about a write after this stamp.

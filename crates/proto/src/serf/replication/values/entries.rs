@@ -89,7 +89,7 @@ impl Entries {
     ) -> Result<(), Merged> {
         check_limits(cx, entry, is_valid(entry), self.is_full(entry, stored))?;
         let records = cx.verifier.as_ref().map(|verifier| &verifier.records);
-        if records.is_some_and(|records| records.covers(entry)) {
+        if records.is_some_and(|records| entry.is_covered_by(records)) {
             return Err(Merged::Refused);
         }
 
@@ -193,7 +193,7 @@ impl Entries {
             cx.outbox.push(Event::ValueChanged(key.clone()));
             self.history.add(entry.clone());
             self.history.add(Entry::new(key.clone(), date, 0, None));
-            if !cx.verifier.as_ref().is_some_and(|verifier| verifier.records.has_deleted(&entry)) {
+            if !cx.verifier.as_ref().is_some_and(|verifier| entry.is_deleted_by(&verifier.records)) {
                 cx.stats.values_dropped += 1;
                 dropped.push(entry);
             }
@@ -206,7 +206,7 @@ impl Entries {
         // No valid value has a signer that was unknown.
         let is_harmless = effect.signers.is_empty() || (effect.is_invitation && self.retention.count() == 0);
         if effect.is_collection {
-            self.review_values(cx, |entry| verifier.records.covers(entry));
+            self.review_values(cx, |entry| entry.is_covered_by(&verifier.records));
         } else if !is_harmless {
             self.review_values(cx, |entry| effect.affects(entry));
         }
@@ -235,9 +235,9 @@ impl Entries {
             }
         } else if !self.store.stand_in(key).is_some_and(admits) {
             self.store.set_visible(&entry.key, false);
-            if verifier.records.has_deleted(entry) {
+            if entry.is_deleted_by(&verifier.records) {
                 self.retention.collect(cx.now(), entry);
-            } else if verifier.records.covers(entry) {
+            } else if entry.is_covered_by(&verifier.records) {
                 self.retention.collect(cx.now() + GRACE, entry);
             } else {
                 self.retention.retain(cx.now(), entry);
@@ -266,7 +266,7 @@ pub(crate) fn is_valid(entry: &Entry) -> bool {
 
 /// Whether a node with these records accepts a shared value whose signature, if it has one, is valid.
 fn admits_value(records: &Records, is_enforcing: bool, entry: &Entry) -> bool {
-    !records.covers(entry) && (!is_enforcing || authorize_value(records, entry).is_ok())
+    !entry.is_covered_by(records) && (!is_enforcing || authorize_value(records, entry).is_ok())
 }
 
 pub(crate) fn authorize_value(records: &Records, entry: &Entry) -> Result<(), TrustError> {

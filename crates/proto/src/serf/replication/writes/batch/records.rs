@@ -173,7 +173,7 @@ fn find_affected(verifier: &Verifier, sets: &Sets, write: &RecordWrite) -> Vec<E
             // Version 0.2 ends the values of all keys at the floor.
             entry.stamp <= after.floor.stamp || is_refused()
         } else {
-            !after.covers(entry) && is_refused()
+            !entry.is_covered_by(&after) && is_refused()
         }
     };
     sets.values.store().with_prefix(b"").filter(is_affected).cloned().collect()
