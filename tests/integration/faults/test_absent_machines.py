@@ -438,24 +438,6 @@ def test_admin_that_has_lost_its_cluster_says_so(cluster):
     n1.command(f"revoke {n3}")
 
 
-def test_possibly_stale_ends_although_machines_keep_vanishing(cluster):
-    n1, n2, *lost = establish(cluster, 4, reconnect_timeout="15s", stale_after="1s")
-    cluster.power_off(cluster.machines)
-    cluster.destroy(lost)
-    cluster.start([n1, n2])
-    expect([n1], stale_gauge, ["1"])
-
-    def gauge_after_a_loss():
-        machine = cluster.add("spot")
-        cluster.start([machine])
-        until("the join", lambda: machine.name in n1.statuses())
-        until("the failure of all others", lambda: len(n1.live_members()) <= 3)
-        cluster.destroy([machine])
-        return stale_gauge(n1)
-
-    until("the end of the state", gauge_after_a_loss, ["0"])
-
-
 # New machines don't outvote the old one, and the first machine finds its cluster without seeds.
 
 

@@ -134,6 +134,16 @@ def test_merge_keeps_the_values_of_both_clusters(cluster, holders):
     expect_safe(cluster, "foreign-values", added=["new=2"])
 
 
+def test_new_machines_can_give_way_to_the_only_holder_of_the_values(cluster):
+    old, new = meet_new_cluster(cluster, holders=1)
+    [command] = {it for it in commands(advice(old, "foreign-values")) if "discard" in it}
+    expect([new[0]], lambda it: "go back to" in " ".join(it.command("kv status").split()), True)
+
+    refusal = new[0].attempt(command)
+    follow(new[0], refusal.stdout + refusal.stderr, "kv discard")
+    expect_safe(cluster, "foreign-values")
+
+
 def test_discard_and_the_rescue_of_a_dropped_value_revive_no_key(cluster):
     old, new = meet_new_cluster(cluster, holders=2)
     follow(new[0], advice(old, "foreign-values"), "kv discard")
@@ -274,8 +284,33 @@ def test_adoption_shares_a_retained_value_but_no_deleted_one(cluster, code):
     cluster.start([holder])
 
     text = advice(holder, "retained-values") if code == "retained-values" else advice(n1, "values-incomplete")
-    follow(n1, text, "trust adopt", NODE=holder)
+    assert "new" in follow(n1, text, "trust adopt", NODE=holder)
+    n1.command(f"trust adopt {holder}")
     expect_safe(cluster, "retained-values", "values-incomplete", added=["new=2"])
+
+
+def test_adoption_leaves_out_what_the_stolen_machine_has_written(cluster):
+    n1, holder = establish(cluster, 2)
+    cluster.stop([holder], signal.SIGINT)
+    delete_and_revoke(cluster)
+    cluster.stop([n1])
+
+    stolen = cluster.gone[0]
+    cluster.start([holder])
+    until("the join", lambda: stolen.attempt(f"join {holder.ip}").returncode, 0)
+    for key in ("kept", "deleted"):
+        until("the write", lambda key=key: stolen.attempt(f"kv put -copies=2 {key} evil").returncode, 0)
+    cluster.start([n1])
+
+    text = advice(holder, "retained-values")
+    assert "write or delete each key" in text
+    expect_cluster([n1, holder])
+    listed = follow(n1, text, "trust adopt", NODE=holder)
+    assert "kept" in listed and "deleted" in listed
+    n1.command("kv put -copies=2 kept 1")
+    n1.command("kv delete -copies=2 deleted")
+    n1.command(f"trust adopt {holder}")
+    expect_safe(cluster, "retained-values", "values-incomplete")
 
 
 def test_collection_signs_the_value_of_a_member_that_had_no_invitation(cluster):
@@ -329,10 +364,10 @@ def test_revoked_machine_is_offered_no_key(cluster):
     cluster.start([n1])
 
     text = advice(n1, "wrong-key", stolen)
-    assert commands(text) == ["trust list"] and "don't give it the key" in text, text
+    assert commands(text) == ["trust list", "force-leave NAME"] and "don't give it the key" in text, text
     assert re.search(rf"{stolen} +it has no valid invitation", follow(n1, text, "trust list"))
 
-    follow(n1, advice(n1, "member-down", stolen), "force-leave")
+    follow(n1, text, "force-leave", NAME=stolen)
     expect_safe(cluster, "wrong-key", "member-down")
 
 

@@ -6,7 +6,7 @@ use serfdom::trust::{TrustError, VerifiedMember};
 use serfdom::{Member, Name, Serf, Status};
 use serfdom_discovery::service::announcement::{AnnouncedState, Problem};
 use serfdom_discovery::shell::{shell_argument, shell_word};
-use serfdom_support::text::{list, logged_name};
+use serfdom_support::text::logged_name;
 
 use crate::model::trust::{is_finished, key_fingerprints};
 use crate::problems::Fault;
@@ -85,7 +85,7 @@ fn beyond_role(serf: &Serf, verified: VerifiedMember) -> Option<Fault> {
     (!flags.is_empty()).then(|| Fault::BeyondRole {
         role: role.name().to_owned(),
         word: shell_argument(role.name(), "ROLE").to_owned(),
-        flags: list(flags.iter().take(NAMED_MAX)),
+        flags: flags[..flags.len().min(NAMED_MAX)].join(" "),
     })
 }
 

@@ -17,6 +17,9 @@ const GOSSIP_PORT: &str = "Use the port of its -bind, which is 7946 by default."
 const CHECK_LOAD: &str = "Check the load, the CPU limit and the swap of its machine.";
 const RESOLVE_FOREIGN: &str =
     "`serf kv merge` keeps both sets. `serf kv discard` drops the values of the side that you run it on.";
+const ADOPT: &str = "A stolen machine may have written them. On an admin, list those of the member NODE with \
+    `serf trust adopt NODE -dry-run`, and write or delete each key whose value there you don't trust. Then repeat that \
+    command without -dry-run.";
 const SET_SITE: &str =
     "Set 'site' on that node, or give it a tag named site if its agent has no such setting.";
 const ADVERTISE_THERE: &str = "Set -advertise on that node to an address that all members can reach.";
@@ -162,8 +165,8 @@ faults! {
         "Compare `serf keys -list` on both nodes. Stop the agent with the wrong key, write [\"KEY\"] with the right one \
          into its keyring file, and start it.";
     KeyNotFetched: "wrong-key", "It lacks this node's encryption key, which a machine with a valid invitation fetches by itself.",
-        "If `serf trust list` has no invitation for it, it is revoked or was never invited, so don't give it the key. \
-         Otherwise, the logs of both nodes say why it has fetched none.";
+        "If `serf trust list` has no invitation for it, it is revoked or was never invited, so don't give it the key, and remove it with \
+         `serf force-leave NAME`. Otherwise, the logs of both nodes say why it has fetched none.";
     PeerHasNoLabel: "wrong-label", "It has no label, but this node has one.", "{SAME_LABEL}";
     LabelsDiffer: "wrong-label", "It closes connections without a reply, which is what an agent with a \
         different label does.",
@@ -281,11 +284,11 @@ faults! {
         "Run `serf status` on an admin, which prints the command to revoke it.";
     RetainedValues { count: usize }: "retained-values",
         "It retains {count} value(s) from a writer that has lost its right, so new members do not receive them.",
-        "To keep them, run `serf trust adopt NODE` on an admin. To discard one, overwrite or delete its key.";
+        "{ADOPT}";
     IncompleteValues { members: usize, example: String }: "values-incomplete",
         "Its copy of the values may be incomplete, because {members} member(s) such as '{example}' retain values that it \
          cannot verify.",
-        "Run `serf trust adopt NODE` on an admin, with the name of such a member.";
+        "{ADOPT}";
     NoInvitation: "unverified", "It has no valid invitation, so a node that enforces roles ignores it.",
         "Start it with a file from `serf invite`. HashiCorp's agents cannot have one.";
     Unverified { reason: String }: "unverified", "A node that enforces roles ignores it: {reason}.",

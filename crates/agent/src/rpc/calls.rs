@@ -110,6 +110,7 @@ pub(super) fn start(
         name::VALUES_ACCEPT => decide(Decision::Accept),
         name::VALUES_MERGE => decide(Decision::Merge),
         name::VALUES_DISCARD => decide(Decision::Discard),
+        name::VALUES_FORCE_DISCARD => decide(Decision::ForceDiscard),
         name::VALUES_FORGET => decide(Decision::Forget),
 
         name::SERVICES_OPEN => Started::OpenReader(Subject::Instances(decode(body)?)),

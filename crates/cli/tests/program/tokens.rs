@@ -460,6 +460,7 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::VALUES_ACCEPT, json!(null)), NONE),
         (call(name::VALUES_MERGE, json!(null)), NONE),
         (call(name::VALUES_DISCARD, json!(null)), NONE),
+        (call(name::VALUES_FORCE_DISCARD, json!(null)), NONE),
         (call(name::VALUES_FORGET, json!(null)), NONE),
     ];
 

@@ -84,6 +84,7 @@ pub mod name {
     pub const VALUES_ACCEPT: &str = "values-accept";
     pub const VALUES_MERGE: &str = "values-merge";
     pub const VALUES_DISCARD: &str = "values-discard";
+    pub const VALUES_FORCE_DISCARD: &str = "values-force-discard";
     pub const VALUES_FORGET: &str = "values-forget";
 }
 

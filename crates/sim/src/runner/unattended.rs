@@ -231,6 +231,27 @@ mod tests {
     }
 
     #[test]
+    fn possibly_stale_ends_after_a_day_although_machines_keep_vanishing() {
+        let tracer: Tracer<'_> = &mut |_, _| {};
+        let mut fleet = Fleet::new(3, tracer);
+        fleet.grow(8).unwrap();
+        fleet.write().unwrap();
+        fleet.lose_power(6);
+        fleet.await_service().unwrap();
+
+        let (survivor, start) = (fleet.machines[0], fleet.sim.now());
+        while fleet.sim.node(survivor).is_some_and(|node| node.values_status().is_possibly_stale) {
+            assert!(fleet.sim.now().since(start) < 2 * DAY);
+            fleet.grow(2).unwrap();
+            fleet.machines.split_off(2).into_iter().for_each(|at| fleet.sim.power_off(at));
+        }
+        assert!(
+            fleet.sim.now().since(start) > DAY / 2,
+            "the state has ended before the absent machines expired"
+        );
+    }
+
+    #[test]
     fn quarter_of_64_nodes_on_a_busy_core_serves_after_a_power_failure() {
         let tracer: Tracer<'_> = &mut |_, _| {};
         let mut fleet = Fleet::new(2, tracer);

@@ -39,7 +39,7 @@ fn with_remedy(error: &StateError) -> String {
         }
         StateError::NotApart => {
             format!(
-                "{error}. Run `serf kv discard` on a member of the other cluster, or `serf kv merge` on any member"
+                "{error}. Compare `serf kv status` on both sides. If you do mean this one, run `serf kv discard -force`"
             )
         }
         _ => error.to_string(),

@@ -43,6 +43,7 @@ pub enum Decision {
     Accept,
     Merge,
     Discard,
+    ForceDiscard,
     Forget,
 }
 
@@ -116,6 +117,7 @@ impl ValueStore {
             Decision::Accept => (values.accept().await, "accept"),
             Decision::Merge => (values.merge().await, "merge"),
             Decision::Discard => (values.discard().await, "discard"),
+            Decision::ForceDiscard => (values.force_discard().await, "discard -force"),
             Decision::Forget => (values.forget_deletions().await, "forget"),
         };
         self.explained(result)?;

@@ -3,7 +3,9 @@
 use serde_json::json;
 use serfdom::proto::serf::state::{DELETION_BYTES_MAX, DELETIONS_MAX, SHARED_BYTES_MAX, SHARED_KEYS_MAX};
 use serfdom_client::Client;
+use serfdom_client::remote;
 use serfdom_client::remote::values::{self, Status, describe_wait};
+use serfdom_client::remote::wire::name;
 
 use super::bulk::with_progress;
 use super::{call_failed, optional_argument, wrong_arguments};
@@ -64,7 +66,8 @@ pub(super) async fn merge(flags: &Flags, out: &mut Output) -> Result {
 
 pub(super) async fn discard(flags: &Flags, out: &mut Output) -> Result {
     let agent = connect_without_arguments(flags).await?;
-    with_progress("Discarding", values::discard(&agent)).await.map_err(call_failed)?;
+    let call = if flags.is_on("force") { name::VALUES_FORCE_DISCARD } else { name::VALUES_DISCARD };
+    with_progress("Discarding", remote::call::<()>(&agent, call, &())).await.map_err(call_failed)?;
 
     let text = "The cluster of this agent now takes the values of the other one; `serf kv status` names the file with \
         its former values";
@@ -114,6 +117,9 @@ fn facts(status: &Status) -> Vec<String> {
         format!("Forgotten:  {}", forgotten.as_deref().unwrap_or("nothing")),
     ]
 }
+
+const ADOPT: &str = "A stolen machine may have written them. List them with `serf trust adopt NODE -dry-run` on an admin, \
+    write or delete each key that you don't trust, and repeat the command without -dry-run";
 
 /// Each trouble with its way out. The texts are not escaped.
 pub(in crate::commands) fn problems(status: &Status) -> Vec<String> {
@@ -179,15 +185,13 @@ ages.unwrap_or_default()
     }
     if status.retained > 0 {
         problems.push(format!(
-            "the agent retains {} from a writer that has lost its right, so new members do not receive them. To keep \
-             them, run `serf trust adopt NODE` on an admin. To discard one, overwrite or delete its key",
+            "the agent retains {} from a writer that has lost its right, so new members do not receive them. {ADOPT}",
             counted(status.retained as u64, "value")
         ));
     }
     if !status.retained_elsewhere.is_empty() {
         problems.push(format!(
-            "the agent's copy may be incomplete, because these members retain values that it cannot verify: {}. Run \
-             `serf trust adopt NODE` on an admin",
+            "the agent's copy may be incomplete, because these members retain values that it cannot verify: {}. {ADOPT}",
             first_of(&status.retained_elsewhere, NAMED_MAX)
         ));
     }

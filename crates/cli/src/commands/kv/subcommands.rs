@@ -175,10 +175,11 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         name: "discard",
         synopsis: "Replace this cluster's values with another's",
         about: "After two clusters have been joined, replace the values of this agent's cluster with the \
-            other one's. Run it on a member of the smaller cluster. Each node saves its old values as \
+            other one's. Run it on a member of the cluster whose values you don't need. Each node saves its old values as \
             dropped-values-N.json in its data directory.\n\
             To keep the values of both clusters, use `serf kv merge` instead.",
-        examples: &[("serf kv discard", "Switch to the larger cluster's values.")],
+        flags: &["force"],
+        examples: &[("serf kv discard", "Switch to the other cluster's values.")],
         ..Subcommand::PLAIN
     },
     Subcommand {

@@ -81,10 +81,7 @@ pub enum StateError {
     #[error("no live member has the values of another cluster")]
     NoForeignCluster,
     /// Most members have the values of this node, so it does not discard them.
-    #[error(
-        "most members have the same values as this node, so this may be the wrong side. If you do mean to drop its \
-        values, merge the two, and then delete the keys that you don't want"
-    )]
+    #[error("most members have the same values as this node, so this may be the wrong side to discard")]
     NotApart,
     /// The deleted keys were not forgotten.
     #[error("the tombstones of deleted keys cannot be cleared out: {0}")]

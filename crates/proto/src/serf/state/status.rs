@@ -104,4 +104,6 @@ pub enum Decision {
     Discard,
     /// Forget the deletions that are older than their retention now, also without most members.
     Forget,
+    /// Like [`Decision::Discard`], although most members have the values of this node.
+    ForceDiscard,
 }

@@ -375,7 +375,7 @@ impl Replica {
                 self.sets.values.set_gaps(false);
                 Ok(true)
             }
-            Decision::Merge | Decision::Discard => {
+            Decision::Merge | Decision::Discard | Decision::ForceDiscard => {
                 let (foreign, former_floor) = self.sets.values.plan_move(decision)?;
                 self.move_to_cluster(cx, foreign, former_floor);
                 self.inform_peers(cx, table, INFORMED_PEERS);

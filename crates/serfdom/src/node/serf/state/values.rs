@@ -339,6 +339,12 @@ impl<'a> SharedValues<'a> {
         self.decide(Decision::Forget).await
     }
 
+    /// For `serf kv discard -force`.
+    #[doc(hidden)]
+    pub async fn force_discard(self) -> Result<(), Error> {
+        self.decide(Decision::ForceDiscard).await
+    }
+
     async fn decide(self, decision: Decision) -> Result<(), Error> {
         self.driver.requests().execute(|id| Command::Decide { id, decision }).await?;
         Ok(())
