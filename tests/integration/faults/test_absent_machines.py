@@ -424,6 +424,16 @@ def test_rotation_names_an_expired_member_but_not_a_removed_one(cluster):
     assert n4.name not in result.stdout + result.stderr
 
 
+def test_accept_on_an_admin_that_is_cut_off_makes_no_revocation_a_success(cluster):
+    cluster.has_roles = True
+    n1, n2, n3 = establish(cluster, 3, stale_after="1s")
+    cluster.power_off(cluster.machines)
+    cluster.start([n1])
+    n1.command("kv accept")
+    expect_refusal(n1, f"revoke {n3}", n2)
+    expect_words(n1.attempt("keys -rotate"), [n2.name])
+
+
 def test_admin_that_has_lost_its_cluster_says_so(cluster):
     cluster.has_roles = True
     n1, n2, n3 = establish(cluster, 3, **QUICK_EXPIRY)
@@ -486,6 +496,22 @@ def test_machine_without_seeds_rejoins_after_the_leases_are_shuffled(cluster):
     cluster.join_lists = {machine: [machines[1].ip] for machine in machines} | {machines[0]: []}
     cluster.start(machines)
     expect_serving(machines)
+
+
+def test_stranger_with_a_known_name_at_a_remembered_address_is_not_joined_without_a_key(cluster):
+    cluster.key = ""
+    n1, n2, n3 = establish(cluster, 3, keyring_file="", keyring_create=False)
+    cluster.stop(cluster.machines)
+    cluster.destroy([n2, n3])
+
+    stranger = cluster.add(host=n2.host)
+    stranger.settings["node_name"] = n3.name
+    cluster.join_lists = {n1: [], stranger: []}
+    cluster.start([stranger])
+    cluster.network.set_power([n3.host], is_on=True)
+    cluster.start([n1])
+    until("two rounds of calls", lambda: n1.log().count("Failed to re-join") >= 2)
+    assert set(n1.statuses()) == {n1.name}
 
 
 def test_absent_member_returns_after_the_signer_of_the_key_is_retired(cluster):

@@ -185,6 +185,20 @@ def test_address_that_no_member_reaches_is_replaced(cluster):
     expect_to_stay(machines[2], own_address, [f"{machines[2].ip}:7946"])
 
 
+def test_address_that_no_member_reaches_is_replaced_again_after_a_crash(cluster):
+    """The members still ping the address of the last run, which proves nothing about the advertised one."""
+    form(cluster, {}, has_roles=False)
+    machine = cluster.add()
+    machine.settings |= WILDCARD
+    add_interface(machine.host, "nat0", "10.0.2.15/24", is_default=True)
+    cluster.start([machine])
+    expect_agreement(cluster)
+
+    cluster.reboot([machine], signal.SIGKILL)
+    expect([machine], own_address, [f"{machine.ip}:7946"])
+    expect_agreement(cluster)
+
+
 def test_address_that_works_stays_although_another_leads_to_the_seeds(cluster):
     form(cluster, {}, has_roles=False)
     machine = cluster.add()

@@ -467,6 +467,14 @@ def use_admin_commands(admin_program: str, old: str, new: str, first_number: int
         sign("trust role unused")
         sign("trust role unused -delete")
 
+    # A member that has left will probably return.
+    old_member.stop(signal.SIGINT)
+    until("the leave", lambda: admin.statuses()[old_member.name], "left")
+    if admin_program == new:
+        collect()
+    old_member.start()
+    await_members(agents)
+
     for agent in [old_member, new_member]:
         agent.command(f"kv put -copies=3 gone/{agent.name} back")
         wanted[f"gone/{agent.name}"] = {"key": f"gone/{agent.name}", "value": "back"}

@@ -52,6 +52,9 @@ pub(super) fn examine<'a>(serf: &Serf, members: &'a [Member]) -> (Vec<Fault>, Ve
             None => None,
         };
         of_members.extend(fault.map(|fault| (&member.name, fault)));
+        if status.outdated.contains(&member.name) {
+            of_members.push((&member.name, Fault::MissesCollections));
+        }
         if status.auditing.contains(&member.name) {
             of_members.push((&member.name, Fault::AuditMode));
         }

@@ -223,7 +223,8 @@ faults! {
         "It cannot reach this node at the advertised address {advertised}.",
         "Correct -advertise on this node, or forward UDP and TCP from that address.";
     AddressGone { ip: IpAddr }: "address-gone", "Its machine no longer has its address {ip}.",
-        "Give the machine that address again. Or restart the agent without an address in 'bind' and 'advertise', so that it follows the machine's address.";
+        "Give the machine that address again. Or restart the agent without an address in 'bind' and 'advertise', so that it \
+         follows the machine's address. It only moves to a public one that you put into 'advertise'.";
     BehindNat: "wrong-advertise", "It cannot reach this node, which is behind NAT or in a container.",
         "Forward the gossip port for UDP and TCP, and set -advertise on this node to the external address.";
     BoundToLoopback { ip: IpAddr }: "wrong-advertise", "It cannot reach this node, which listens only on {ip}.",
@@ -271,6 +272,9 @@ faults! {
         "Give all members their invitations, and then run `serf trust collect`.";
     AuditMode: "audit-mode", "It has 'trust_audit' set, so it obeys any machine that knows the gossip key.",
         "Once all members have invitations, remove 'trust_audit' on that node and run `serf restart` there.";
+    MissesCollections: "upgrade-needed",
+        "Its release can't read what `serf trust collect` has recorded, so it may still serve keys that were deleted.",
+        "Upgrade it to Serfdom 0.4 or later.";
     UnfinishedRevocation { names: String, id: u64 }: "revocation-unfinished",
         "The revocation of '{names}' is not finished, so that machine may still have access.",
         "Run `serf revoke {id:016x}` on any admin. Add -keep-key if the machine has been wiped.";

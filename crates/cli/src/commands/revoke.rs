@@ -163,7 +163,9 @@ async fn confirm(agent: &Client, id: &str, is_target: impl Fn(&str) -> bool) -> 
     warn_of_retained(agent).await;
 
     let failed = status.members().filter(|it| it.status == "failed").map(|it| &it.name);
-    let absent = Vec::from_iter(failed.chain(status.expired.iter().filter(|name| !is_target(name))).cloned());
+    let absent: BTreeSet<_> =
+        failed.chain(status.expired.iter().filter(|name| !is_target(name))).collect_tree();
+    let absent = Vec::from_iter(absent.into_iter().cloned());
     if !absent.is_empty() {
         info::warn(&escape_control(format!(
             "these members are down or cut off, and keep trusting the machine until they are back: {}",

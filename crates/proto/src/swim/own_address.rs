@@ -6,7 +6,7 @@ use crate::swim::env::Env;
 use crate::swim::identity::Address;
 use crate::swim::time::Instant;
 
-/// A node sends and receives a probe in each interval. After this many without either, its address does not work.
+/// A node sends a probe in each interval. After this many without an answer, its address does not work.
 const UNREACHED_INTERVALS: u32 = 4;
 /// How often a move is announced. The route of a new address often comes up a moment after the address.
 const ANNOUNCEMENTS: u8 = 3;
@@ -16,7 +16,8 @@ const SEEDS_MAX: usize = 8;
 #[derive(Debug, Default)]
 pub(crate) struct OwnAddress {
     listing: Listing,
-    /// Whether a peer has sent a ping or an ack to this node's current address.
+    /// Whether a probe has been answered at this node's current address. An ack goes to the advertised address, while a ping
+    /// may have come through any other address of the host.
     is_reached: bool,
     /// The peer of the latest push/pull. Its port is 0 if it has dialled this node.
     contact: Option<Address>,

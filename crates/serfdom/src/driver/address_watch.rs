@@ -4,7 +4,7 @@
 //! gap. While it has none, it tries the one from which its host would send to the cluster, until a member gets through.
 //! The check runs when the driver is awake anyway, so it costs a cluster at rest no wake-up.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,8 +105,9 @@ impl AddressWatch {
         self.checked_at = now;
 
         // This is far cheaper than listing the interfaces of a host with many containers.
-        let is_on_host = |ip: IpAddr| source_for(ip) == Some(ip);
-        let is_plainly_there = is_on_host(self.ip);
+        let is_plainly_there = source_for(self.ip) == Some(self.ip);
+        // A second address of a network is never a source, but can be bound.
+        let is_on_host = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_ok();
         let may_move = !matches!(self.choice, Choice::Configured)
             && (peers.is_unreached || self.former.is_some_and(is_on_host));
         if is_plainly_there && !may_move {

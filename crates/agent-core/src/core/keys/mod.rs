@@ -9,7 +9,6 @@ pub(crate) mod rotation;
 use serfdom::{KeyReport, Member, Name, Serf, Status};
 use serfdom_config::Config;
 use serfdom_config::keyring::decode_base64;
-use serfdom_support::confirmation::unlisted_absent;
 use serfdom_support::text::logged_name;
 use zeroize::Zeroizing;
 
@@ -58,7 +57,9 @@ impl KeyCommand {
         };
 
         let warnings = if self.is_change() {
-            warnings(&report, &serf.members(), &[unlisted_absent(serf), serf.expired_members()].concat())
+            let mut unlisted = [serf.absent_members(), serf.expired_members()].concat();
+            unlisted.retain(|name| serf.member(name).is_none());
+            warnings(&report, &serf.members(), &unlisted)
         } else {
             Vec::new()
         };

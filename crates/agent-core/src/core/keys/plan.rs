@@ -155,14 +155,19 @@ impl<'a> Plan<'a> {
         warnings
     }
 
-    /// Members that fetch the key by themselves need none.
     fn expiry_warning(&self) -> Option<String> {
         let mut expired = self.serf.expired_members();
         expired.retain(|name| !self.options.excluded.contains(&lossy(name.as_bytes())));
+
+        let consequence = if self.invited.is_empty() {
+            "need the new key before they return"
+        } else {
+            expired.retain(|name| self.is_invited(name));
+            "keep the old key until they return"
+        };
         let names = first_names(&expired);
-        (!expired.is_empty() && self.invited.is_empty()).then(|| {
-            format!("these members have been gone for longer than reconnect_timeout, and need the new key before they return: {names}")
-        })
+        (!expired.is_empty())
+            .then(|| format!("the agent has stopped waiting for these members, which {consequence}: {names}"))
     }
 
     fn absence_warnings(&self) -> Vec<String> {

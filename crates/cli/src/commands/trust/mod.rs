@@ -118,7 +118,10 @@ async fn collect(flags: &Flags, out: &mut Output) -> Result {
         count += deletions.len() / DELETION_BYTES;
     }
     out.line_unless_json(format!("==> Collected {}.", counted(count as u64, "old deletion")));
-    finish(&added, out)
+    if out.is_json {
+        out.report("", &json!({"values": added.count, "keys": added.keys, "deletions": count}));
+    }
+    require_confirmation(&added)
 }
 
 async fn adopt(flags: &Flags, members: &[&str], out: &mut Output) -> Result {

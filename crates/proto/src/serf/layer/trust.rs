@@ -19,7 +19,7 @@ impl Layer {
     }
 
     pub(crate) fn trust_status(&self) -> Option<trust::Status> {
-        self.replica.trust_status(&self.cx)
+        self.replica.trust_status(&self.cx, self.members.table())
     }
 
     pub(crate) fn sender_of(&self, event: &event::UserEvent) -> Option<Name> {

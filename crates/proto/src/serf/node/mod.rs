@@ -263,8 +263,8 @@ impl Node {
         self.layer.absent_members().cloned().collect()
     }
 
-    /// The last 256 members that have been absent for longer than [`Config::reconnect_timeout`], sorted by name. Nothing
-    /// waits for them, but a change that they must not miss should name them.
+    /// The members that have been absent for longer than [`Config::reconnect_timeout`], or that an operator has stopped
+    /// waiting for, sorted by name. Nothing waits for them, but a change that they must not miss should name them.
     #[doc(hidden)]
     pub fn expired_members(&self) -> Vec<Name> {
         self.layer.expired_members().cloned().collect()

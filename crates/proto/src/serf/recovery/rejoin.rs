@@ -2,8 +2,8 @@
 //! rounds until one answers, or until another member is present.
 //!
 //! Each call names its member, so that a stranger at a reused address doesn't answer. But after a power failure, DHCP
-//! may have given the same addresses to other members. So once in a round, an address at which another node has
-//! answered is tried with the names of the others.
+//! may have given the same addresses to other members. So once in a round, an encrypted cluster tries an address at
+//! which another node has answered with the names of the others.
 
 use alloc::vec::Vec;
 use core::time::Duration;

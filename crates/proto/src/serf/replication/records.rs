@@ -168,6 +168,7 @@ impl RecordSet {
             revoked: records.revoked.iter().copied().collect(),
             collected_until: Some(records.collected_until()).filter(|until| *until > 0),
             auditing,
+            outdated: Vec::new(),
             intents: records.intents.values().cloned().collect(),
             invalid_values,
             refusals: verifier.refusals(cx.now()),

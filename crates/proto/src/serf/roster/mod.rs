@@ -55,7 +55,9 @@ impl Roster {
 
     /// The members that no longer count, although nobody has seen them leave. They may well be running.
     pub(crate) fn expired(&self) -> impl Iterator<Item = &Name> {
-        let expired = self.named().filter(|(_, it)| it.kind == AbsenceKind::Expired && it.addr.is_some());
+        let expired = self.named().filter(|(_, it)| {
+            matches!(it.kind, AbsenceKind::Expired | AbsenceKind::Dismissed) && it.addr.is_some()
+        });
         expired.map(|(name, _)| name)
     }
 

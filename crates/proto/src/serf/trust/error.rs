@@ -110,7 +110,7 @@ pub enum TrustError {
     NotAgreed(Name),
     /// These members run a release that can't read the records of a collection.
     #[error(
-        "no deletion was collected, because these members must first be upgraded to Serfdom 0.4 or later: {}",
+        "no deletion was collected, because these members must first be upgraded to Serfdom 0.4 or later: {}. Remove those that are gone with `serf force-leave -prune NAME`",
         listed(.0)
     )]
     OlderMembers(Vec<Name>),

@@ -42,6 +42,9 @@ pub struct Status {
     /// The revocations that have begun, including the finished ones.
     #[doc(hidden)]
     pub intents: Vec<Intent>,
+    /// The members whose release can't read the collections of this cluster.
+    #[doc(hidden)]
+    pub outdated: Vec<Name>,
 }
 
 /// A member whose signed state has its listed address.

@@ -181,9 +181,6 @@ impl Gossip {
             return;
         }
 
-        if !ping.node.is_empty() {
-            self.own_address.record_reached();
-        }
         // Only the probes of members have a time.
         if probe_time != Instant::ZERO {
             self.own_address.record_listed_here();

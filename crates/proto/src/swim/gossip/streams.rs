@@ -237,7 +237,6 @@ impl Gossip {
         if ping.seq != IDENTIFY_SEQ
             && let Some(sender) = stream_ping_sender(cx, ping)
         {
-            self.own_address.record_reached();
             self.handle_named_ping(cx, from, sender);
         }
 

@@ -126,14 +126,17 @@ impl Replica {
         let records = &cx.verifier.as_ref().ok_or(TrustError::NoCredential)?.records;
         let Some(next) = records.collected.next(self.deletions_until(until), room) else { return Ok(None) };
 
-        // Such a member would lose nothing, but its values would never agree with the others' again.
-        let is_older = |listed: &&table::Record| {
-            mark::ignores_collections(&listed.identity().meta)
-                && table.status(listed.name().as_bytes()) != Status::Left
-                && self.verify_member(cx, listed).is_ok()
-        };
-        let older = Vec::from_iter(table.iter().filter(is_older).map(|listed| listed.name().clone()));
+        let older = self.older_members(cx, table);
         if older.is_empty() { Ok(Some(next)) } else { Err(TrustError::OlderMembers(older)) }
+    }
+
+    /// The members that can't read the records of collections. They lose nothing by that, but keep the deleted keys. One
+    /// that has left counts too, because a machine leaves at each shutdown.
+    pub(super) fn older_members(&self, cx: &Context, table: &Table) -> Vec<Name> {
+        let is_older = |listed: &&table::Record| {
+            mark::ignores_collections(&listed.identity().meta) && self.verify_member(cx, listed).is_ok()
+        };
+        table.iter().filter(is_older).map(|listed| listed.name().clone()).collect()
     }
 
     /// The floor that names the deletions up to a stamp, if they fit.

@@ -112,11 +112,15 @@ impl Replica {
         self.sets.states.verify_member(&verifier.records, listed)
     }
 
-    pub(crate) fn trust_status(&self, cx: &Context) -> Option<trust::Status> {
+    pub(crate) fn trust_status(&self, cx: &Context, table: &Table) -> Option<trust::Status> {
         let verifier = cx.verifier.as_ref()?;
         let invalid_values = self.sets.values.entries().count_invalid(&verifier.records);
         let auditing =
             self.sets.states.flags().filter(|(_, flags)| flags.is_audit()).map(|(name, _)| name.clone());
-        Some(self.sets.records.status(cx, verifier, invalid_values, auditing.collect()))
+        let mut status = self.sets.records.status(cx, verifier, invalid_values, auditing.collect());
+        if verifier.records.collected.latest_stamp() > 0 {
+            status.outdated = self.older_members(cx, table);
+        }
+        Some(status)
     }
 }
