@@ -608,22 +608,21 @@ impl Layer {
     }
 
     /// Handles the end of a push/pull with a member of the snapshot. Returns the next one to contact.
-    pub(crate) fn rejoin_attempt_ended(
-        &mut self,
-        contacted: &[Address],
-        failed: &[(Address, ExchangeError)],
-    ) -> Option<Peer> {
+    pub(crate) fn rejoin_attempt_ended(&mut self, contacted: &[Address]) -> Option<Peer> {
         if !self.recovery.is_rejoining() {
             return None;
         }
         if contacted.is_empty() {
-            self.recovery.rejoin_failed(&mut self.cx, failed);
             return self.recovery.continue_rejoin(&mut self.cx, self.members.table());
         }
 
         self.joins.mark_joined();
         self.recovery.complete_rejoin(&mut self.cx);
         None
+    }
+
+    pub(crate) fn rejoin_failed(&mut self, failed: &[(Address, ExchangeError)]) {
+        self.recovery.rejoin_failed(&mut self.cx, failed);
     }
 
     pub(crate) fn begin_winner_ping(&mut self) -> Option<Peer> {

@@ -733,7 +733,11 @@ impl Node {
                 }
             }
             (Task::Rejoin, Joined { contacted, failed, .. }) => {
-                if let Some(next) = self.layer.rejoin_attempt_ended(&contacted, &failed) {
+                // Names repeat across clusters, so only the key shows that a node with another name belongs to this one.
+                if !self.gossip.keyring().is_empty() {
+                    self.layer.rejoin_failed(&failed);
+                }
+                if let Some(next) = self.layer.rejoin_attempt_ended(&contacted) {
                     self.start_push_pull(Task::Rejoin, vec![next]);
                 }
             }

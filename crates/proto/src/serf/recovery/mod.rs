@@ -403,9 +403,7 @@ impl Recovery {
     }
 
     pub(crate) fn rejoin_failed(&mut self, cx: &mut Context, failed: &[(Address, ExchangeError)]) {
-        // Names repeat across clusters, so only the key shows that the other node belongs to this one.
-        let is_encrypted = !cx.config().gossip.keys.is_empty();
-        if is_encrypted && let [(addr, ExchangeError::OtherNode(_))] = failed {
+        if let [(addr, ExchangeError::OtherNode(_))] = failed {
             let members = self.remembered();
             if let Some(rejoin) = &mut self.rejoin {
                 rejoin.record_reused(addr, members, &mut cx.rng);
