@@ -6,7 +6,7 @@ import { changeMember, dialogButton } from "./dialog.js";
 import { h } from "./dom.js";
 import { code, untrusted } from "./parts.js";
 import { store } from "./store.js";
-import { percent } from "./text.js";
+import { percent, printable } from "./text.js";
 
 const WEIGHT_MAX = 65_535;
 
@@ -51,7 +51,7 @@ function drainButton(target, text = target.isDrained ? "End drain" : "Drain") {
     title: "Drain",
     subject: subjectOf(node, serviceId),
     effect: effectOfDrain(target),
-    fields: isDrained ? undefined : reasonField,
+    fields: isDrained ? undefined : (form) => [reasonField(form), outageWarning(target)],
     confirm: isDrained ? "End drain now" : "Drain now",
     async send(form) {
       const parameters = { service: serviceId, reason: form.get("reason").trim() };
@@ -64,6 +64,19 @@ function drainButton(target, text = target.isDrained ? "End drain" : "Drain") {
 
 /** @param {PageForm} form */
 const reasonField = (form) => form.field("reason", "Reason (optional)", { placeholder: "At most 200 bytes" });
+
+/** @param {DrainTarget} target */
+function outageWarning({ node, serviceId }) {
+  const isTaken = (/** @type {Instance} */ it) => it.node === node && (!serviceId || it.id === serviceId);
+  const emptied = currentCluster().services.filter(({ instances }) => {
+    const available = instances.filter((it) => it.available);
+    return available.length > 0 && available.every(isTaken);
+  });
+
+  const names = printable(emptied.map(({ name }) => name).join(", "));
+  const text = `This leaves ${names} with no available instance.`;
+  return emptied.length > 0 && h("p.preview", { role: "status" }, h("span.cause", { "data-state": "failed" }, text));
+}
 
 /** @param {DrainTarget} target */
 function effectOfDrain({ serviceId, isDrained }) {

@@ -184,8 +184,16 @@ function tile({ member, state, problems }, size, attributes) {
     "a.tile",
     { ...attributes, href: href("members", member.name), "data-state": state, "aria-label": label },
     size !== "dot" && [symbol(state), untrusted(member.name)],
-    size === "card" && h("small", null, state, h("br"), printable(member.addr)),
+    size === "card" && h("small", null, stateText(member, state), h("br"), printable(member.addr)),
   );
+}
+
+/** A member that still serves must not look as if it could be rebooted. @param {Member} member @param {State} state */
+function stateText({ instances }, state) {
+  if (state !== "drained" || !instances.some((it) => it.available)) return state;
+
+  const drained = instances.filter((it) => it.state === "drained").map((it) => it.id);
+  return `${drained.length === 1 ? printable(drained[0]) : plural(drained.length, "service")} drained`;
 }
 
 /** The tiles have the same links and names, so keyboards and screen readers skip these. @param {Tile[]} tiles */

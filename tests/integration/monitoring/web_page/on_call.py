@@ -157,6 +157,13 @@ def send_asks_before_it_reaches_everyone_and_offers_a_rolling_deploy(page: Page)
     local.command(command.removeprefix("serf "))
     assert Path("deployed").read_text().strip() == payload
 
+    PageAgent("web-2", local, tags={"role": "web"})
+    page.go("members")
+    page.shows("tbody tr", "web-2")
+    page.go("send")
+    page.submit("Query name", "deploy")
+    page.shows(".dialog", "deploy: all 2 members")
+
 
 def actions_appear_once_with_their_sender(page: Page) -> None:
     local = PageAgent("lb-1", services=[WEB])

@@ -148,9 +148,12 @@ def one_service_is_drained_with_a_reason_and_returns(page):
     page.lists("web-1 web-a")
 
     page.activate("Drain web-a on web-1")
+    page.shows(".dialog", "This leaves web with no available instance.")
     page.submit("Reason (optional)", "upgrade")
     page.shows("tbody tr", "Service drained upgrade (from lb-1)")
     until("the focus", page.focused, "End drain of web-a on web-1")
+    page.go("map")
+    page.shows(".tile", "web-a drained")
     page.go("members/web-1")
     page.shows("tbody tr", "api healthy")
 

@@ -6,7 +6,7 @@ import { h } from "../dom.js";
 import { Form } from "../forms.js";
 import * as parts from "../parts.js";
 import { changed, store } from "../store.js";
-import { payloadText, plural, printable, shellWord, words } from "../text.js";
+import { pairs, payloadText, plural, printable, shellWord, words } from "../text.js";
 import { timeline } from "../timeline.js";
 
 const QUERY_SECONDS_MAX = 300;
@@ -43,16 +43,19 @@ export function sendView() {
 }
 
 /**
- * Asks before a message reaches the whole cluster, which Enter in the first field is enough for.
+ * Asks before a message reaches the whole cluster or a whole role, which Enter in a field is enough for.
  * @param {string} kind @param {Form} form @param {() => Promise<string>} send
  */
 function sendToAll(kind, form, send) {
-  const count = store.members?.filter(({ status }) => status === "alive").length ?? 0;
+  const wanted = words(form.get("tags"));
+  const isSelected = (/** @type {ListedMember} */ { status, tags }) =>
+    status === "alive" && wanted.every((term) => pairs(tags).includes(term));
+  const count = store.members?.filter(isSelected).length ?? 0;
   if (count <= 1) return send();
 
   const values = { ...form.values };
   ask({
-    title: "Send to all members",
+    title: wanted.length ? "Send to several members" : "Send to all members",
     subject: [`${kind} `, h("b", null, parts.untrusted(values.name))],
     effect: `all ${plural(count, "member")} run their handlers at the same time.`,
     confirm: "Send to all",
@@ -91,8 +94,8 @@ function rollingDeploy() {
 }
 
 function queryForm() {
-  const isFiltered = words(query.get("tags") + query.get("nodes")).length > 0;
-  return query.markup("Send a query", isFiltered ? sendQuery : () => sendToAll("Query", query, sendQuery), [
+  const namesNodes = words(query.get("nodes")).length > 0;
+  return query.markup("Send a query", namesNodes ? sendQuery : () => sendToAll("Query", query, sendQuery), [
     query.field("name", "Query name", { required: true }),
     query.field("payload", "Query payload"),
     query.field("timeout", "Timeout (s)", {
@@ -123,7 +126,9 @@ function responses() {
     const response = text === null ? h("span.muted", null, "acknowledged, no response") : h("pre", null, text);
     return parts.row(node, parts.memberLink(node), response);
   });
-  return rows.length > 0 && [parts.table("Responses", ["Member", "Response"], rows), more];
+  const hint = shown.some(([, text]) => text === null) &&
+    h("p.body.muted", null, parts.code("serf query -results"), " shows each handler's exit code and output.");
+  return rows.length > 0 && [parts.table("Responses", ["Member", "Response"], rows), more, hint];
 }
 
 async function fireEvent() {
