@@ -109,11 +109,14 @@ impl Core {
     }
 
     pub(crate) async fn import_records(&self, encoded: &[String]) -> Result<(), ValueError> {
-        let records = encoded.iter().map(|record| decode_record(record)).collect::<Result<_, _>>()?;
+        let records: Vec<Record> =
+            encoded.iter().map(|record| decode_record(record)).collect::<Result<_, _>>()?;
+        // `serf revoke` sends its first record this way. A backup always has an invitation too.
+        let is_backup = records.iter().any(|record| !record.key().as_bytes().starts_with(b"revoking/"));
         let before = self.serf.trust().records_digest();
         self.serf.trust().merge_records(records).await.map_err(|error| ValueError::of(&self.serf, error))?;
 
-        if self.serf.trust().records_digest() != before {
+        if is_backup && self.serf.trust().records_digest() != before {
             let text = "imported roles and invitations from a backup".to_owned();
             self.history.record_action(Change::RoleChanged, Action::new("import", text));
         }

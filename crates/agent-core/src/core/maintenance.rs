@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serfdom::proto::serf::{Calls, Failure, Readiness};
 use serfdom::proto::trees::CollectTree;
+use serfdom::trust::Right;
 use serfdom::{Name, RequestError, Status, Tags};
 use serfdom_client::remote::maintenance::{AgentStatus, AppliedWeight, ErrorKind, MaintenanceError};
 use serfdom_client::remote::wire::{
@@ -102,6 +103,11 @@ impl Core {
             // A program with the library would take the call for a request of its own.
             Some(listed) if !listed.answers(Calls::Maintenance) => return Err(unsupported(member)),
             Some(_) => {}
+        }
+        // The member would refuse the call too, but would also report it as an alarm.
+        if let Some(role) = self.own_role().filter(|_| call != name::MAINTENANCE_STATUS) {
+            let allowed = role.require(Right::Maintain, member.as_bytes());
+            allowed.map_err(|error| MaintenanceError::new(ErrorKind::Unanswered, error))?;
         }
 
         let response = peers::call::<Result<T>>(&self.serf, member, call, body, timeout).await;

@@ -8,12 +8,13 @@ use serfdom::proto::serf::trust::covers_name;
 use serfdom::proto::serf::{PROTOCOL_VERSION_MAX, Readiness};
 use serfdom::proto::trees::{CollectTree, sort_by};
 use serfdom::proto::wire::tags::encode_pairs;
-use serfdom::trust::{Role, TrustError};
+use serfdom::trust::{Right, Role, TrustError};
 use serfdom::{Member, Name, Serf, Status};
 use serfdom_client::remote::trust::{
     Access, {self as document},
 };
 use serfdom_client::remote::wire::name;
+use serfdom_config::Config;
 use serfdom_support::confirmation::unlisted_absent;
 use serfdom_support::text::lossy;
 
@@ -163,6 +164,14 @@ impl Core {
             reason: None,
         };
         counts.into_iter().map(listed).collect()
+    }
+
+    /// A warning for each service of a configuration that the role of this node keeps out of the cluster.
+    pub fn forbidden_services(&self, config: &Config) -> Vec<String> {
+        let Some(role) = self.own_role() else { return Vec::new() };
+        let names = config.services.iter().map(|definition| &definition.service.name);
+        let refusals = names.filter_map(|name| role.require(Right::Service, name.as_bytes()).err());
+        refusals.map(|error| format!("{error}, so no member lists that service")).collect()
     }
 
     /// The role that peers hold this node to. `None` if it enforces none, or has not received its own yet.

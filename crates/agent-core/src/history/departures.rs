@@ -17,6 +17,8 @@ use super::{History, State};
 /// An entry keeps this many names of services, with this many bytes together.
 const NAMES_MAX: usize = 128;
 const BYTES_MAX: usize = 2048;
+/// The longest name of a service.
+const NAME_BYTES_MAX: usize = 255;
 
 /// The settings of the node that concern departures.
 #[derive(Clone, Copy)]
@@ -154,6 +156,11 @@ pub(super) fn limited(names: impl IntoIterator<Item = String>) -> Vec<String> {
         bytes <= BYTES_MAX
     };
     names.into_iter().take(NAMES_MAX).take_while(fits).collect()
+}
+
+/// Whether [`limited`] may have left names out of this list.
+pub(super) fn is_full(names: &[String]) -> bool {
+    names.len() >= NAMES_MAX || names.iter().map(String::len).sum::<usize>() + NAME_BYTES_MAX > BYTES_MAX
 }
 
 fn tagged_service(member: &Member) -> Option<String> {

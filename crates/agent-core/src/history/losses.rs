@@ -3,6 +3,7 @@
 //!
 //! In the state of a member, that looks like any other removal. So an agent also announces the names that its clients
 //! have registered and deregistered, in one record. A name that leaves the first list without entering the second is lost.
+//! The second list only has the latest names, so while it is full, a missing name proves nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use serfdom_discovery::history::entry::{Change, Entry, Topic, shortened};
 use serfdom_discovery::service::announcement::{AnnouncedState, REGISTRY_KEY};
 use serfdom_support::text::printable;
 
-use super::departures::limited;
+use super::departures::{is_full, limited};
 use super::{History, State};
 
 /// Both lists fit, with their quotes and commas.
@@ -126,6 +127,9 @@ impl State {
             self.end_losses(node, |name| registered.contains(name) || retired.contains(name));
         }
 
+        if is_full(&retired) {
+            missing.clear();
+        }
         let services = if missing.is_empty() { Vec::new() } else { state.decode().services };
         for name in missing {
             if !services.iter().any(|service| service.name.eq_ignore_ascii_case(&name)) {

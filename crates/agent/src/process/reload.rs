@@ -109,6 +109,7 @@ impl Reloader {
     fn apply_loaded(&mut self, loaded: Loaded, agent: &mut Agent, log: &Log, report: &mut ReloadReport) {
         console::print_warnings(&loaded);
         report.warnings.clone_from(&loaded.config.warnings);
+        report.warnings.extend(agent.core().forbidden_services(&loaded.config));
 
         let fingerprint = Fingerprint::of(&loaded.config);
         let plan = match agent.plan_reload(loaded) {

@@ -234,7 +234,7 @@ mod tests {
             (&["kv", "-format=json", "ex"], Some(&["export"])),
             (&["kv", "get", "ex"], Some(&[])),
             (&["kv", "import", ""], None),
-            (&["kv", "-f"], Some(&["-file", "-flags", "-format"])),
+            (&["kv", "-f"], Some(&["-file", "-flags", "-force", "-format"])),
             (&["kv", "get", "-f"], Some(&["-format"])),
             (&["help", "kv", "p"], Some(&["put"])),
             (&["services", "de"], Some(&["deregister"])),

@@ -3,6 +3,8 @@
 use std::io::{IsTerminal, stderr};
 
 use serfdom_client::message::Status;
+use serfdom_client::remote::send;
+use serfdom_client::remote::trust::TrustStatus;
 
 use super::*;
 
@@ -38,7 +40,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     // First, because a pruned member is no longer listed. The next request reports errors.
     let members = agent.members().await;
     if flags.is_on("dry-run") {
-        report_futility(node, &members.map_err(failed("Error retrieving members"))?);
+        report_futility(&agent, node, &members.map_err(failed("Error retrieving members"))?).await;
         let end = if prune { "' as left, and remove it from the member list" } else { "' as left" };
         let document = json!({"dry_run": true, "node": node.to_string(), "prune": prune});
         out.report(out.with_name("Would mark '", node, end), &document);
@@ -48,7 +50,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let is_absent = stderr().is_terminal() && absent_members(&agent).await.contains(&node.to_string());
     agent.force_leave(node.clone(), prune).await.map_err(failed("Error force leaving"))?;
     if !is_absent && let Ok(members) = members {
-        report_futility(node, &members);
+        report_futility(&agent, node, &members).await;
     }
     // Text output is empty on success, as in HashiCorp's Serf.
     if out.is_json {
@@ -58,15 +60,20 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 }
 
 /// Reports why the command has no lasting effect, if that is so.
-fn report_futility(node: &Text, members: &[Member]) {
+async fn report_futility(agent: &Client, node: &Text, members: &[Member]) {
     let quoted = quote(node.as_bytes());
     match members.iter().find(|member| member.name == *node) {
         // A script gets this too: a machine that it should remove keeps its access.
-        Some(member) if member.status() == Status::Alive => info::warn(&format!(
-            "{quoted} is still running, so it will come back by itself. Stop its agent first, or remove it \
-             for good with `serf keys -rotate -exclude={}`",
-            shell_word(node)
-        )),
+        Some(member) if member.status() == Status::Alive => {
+            // HashiCorp's agent disconnects at a call that it doesn't have, so this is the last one.
+            let has_invitations = matches!(send::<TrustStatus>(agent, &()).await, Ok(Some(_)));
+            let command = if has_invitations { "revoke " } else { "keys -rotate -exclude=" };
+            info::warn(&format!(
+                "{quoted} is still running, so it will come back by itself. Stop its agent first, or remove it \
+                 for good with `serf {command}{}`",
+                shell_word(node)
+            ));
+        }
         Some(_) => {}
         None => {
             let names: Vec<_> = members.iter().map(|member| member.name.to_string()).collect();

@@ -38,6 +38,7 @@ mod rtt;
 mod selector;
 mod services;
 mod simulate;
+mod slips;
 mod status;
 mod tags;
 mod token;

@@ -19,7 +19,8 @@ pub(super) fn emptied_services(
     instances: &[InstanceDocument],
     is_taken: impl Fn(&InstanceDocument) -> bool,
 ) -> Vec<String> {
-    let (taken, others): (Vec<_>, Vec<_>) = instances.iter().filter(|it| it.available).partition(|it| is_taken(it));
+    let (taken, others): (Vec<_>, Vec<_>) =
+        instances.iter().filter(|it| it.available).partition(|it| is_taken(it));
 
     let mut names: Vec<String> = Vec::new();
     for InstanceDocument { name, .. } in taken {

@@ -217,7 +217,10 @@ pub(super) fn lines(findings: &[Finding]) -> Vec<String> {
             name if finding.address.is_empty() => logged_name(name),
             name => format!("{} ({})", logged_name(name), finding.address),
         };
-        match groups.iter_mut().find(|(first, _)| first.problem == finding.problem) {
+        match groups
+            .iter_mut()
+            .find(|(first, _)| (&first.problem, &first.remedy) == (&finding.problem, &finding.remedy))
+        {
             Some((_, nodes)) => nodes.push(node),
             None => groups.push((finding, vec![node])),
         }

@@ -2,12 +2,13 @@
 
 mod targets;
 
-use serfdom_client::remote::maintenance::{drain, undrain};
+use serfdom_client::remote::maintenance::{REASON_MAX, drain, undrain};
 use serfdom_client::remote::members::DRAINED_TAG;
 use serfdom_client::remote::services::{Selection, instances, set_drained};
 use serfdom_client::remote::wire::DRAIN_TIMEOUT;
 
 use self::targets::{Plan, Target, local_name_and_instances};
+use super::slips::{emptied_services, stop_or_warn};
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
@@ -32,13 +33,15 @@ pub(crate) const COMMAND: Command = Command {
         NODE,
         WHERE,
         DRY_RUN,
+        Flag::switch("allow-outage").help("Drain several members even if a service then has no available instance."),
         Flag::text("reason", "TEXT").help("Say why, in up to 200 bytes. All members show the reason."),
     ],
     has_trailing_flags: true,
     document: r#"{"drained": true}"#,
     output: "The command returns once the change has been gossiped, and load balancers follow a moment \
         later. With several targets you get one line for each, also in JSON.\n\
-        On a terminal, it warns you if you have drained the last available instance of a service.",
+        It warns you if you have drained the last available instance of a service. On a terminal, a drain of several \
+        members stops before that.",
     failure: "The node's tags would be too long, it has no such service, or the agent could not be \
         reached. With -node, the command also fails if the member is unknown, does not answer, or does not \
         allow remote drains. If one of several members fails, the others are still changed.",
@@ -59,6 +62,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     if !drained && !flags.text("reason").is_empty() {
         return Err("Error: -reason only applies when you start a drain; remove -reason".into());
     }
+    if flags.is_on("dry-run") && flags.text("reason").len() > REASON_MAX {
+        return Err(format!("Error: the reason is too long; shorten it to {REASON_MAX} bytes").into());
+    }
     if flags.is_on("all-instances") && flags.given("service").is_none() {
         return Err("Error: -all-instances needs -service".into());
     }
@@ -68,6 +74,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let plan = Plan::request(&agent, &selector, flags).await?;
     let is_list = selector.may_select_several() || flags.is_on("all-instances") || plan.targets.len() > 1;
     let is_dry_run = flags.is_on("dry-run");
+    if drained && out.is_terminal && selector.may_select_several() && !flags.is_on("allow-outage") {
+        require_other_instances(&agent, &plan.targets, out).await?;
+    }
     let skipped = if is_dry_run {
         Preview::of_cluster(&agent, &BTreeSet::new()).await?.skipped
     } else {
@@ -129,6 +138,16 @@ fn wants_drain(flags: &Flags) -> Result<bool> {
         }
     }
     Err(Failure::Usage(message))
+}
+
+async fn require_other_instances(agent: &Client, targets: &[Target], out: &Output) -> Result {
+    // An agent without services can still drain.
+    let (local, all) = local_name_and_instances(agent).await.unwrap_or_default();
+    let emptied = emptied_services(&all, |instance| targets.iter().any(|it| it.covers(instance, &local)));
+    let Some(name) = emptied.first() else { return Ok(()) };
+
+    let doubt = format!("this would leave the service '{name}' without an available instance");
+    stop_or_warn(&doubt, "Select fewer members, or add -allow-outage.", out)
 }
 
 /// The services of the drained instances that have no other available one. The agent need not list the drain yet.

@@ -8,7 +8,7 @@ use serfdom_client::remote::trust::TrustStatus;
 use serfdom_client::remote::{CallError, send};
 
 use crate::commands::connect::connect;
-use crate::commands::{Failure, Preview, Result, absent_members, counted, exit_code, info};
+use crate::commands::{Failure, Preview, Result, absent_members, counted, exit_code, failed, info};
 use crate::flags::Flags;
 use crate::output::{Output, error_line, escape_control};
 
@@ -34,6 +34,10 @@ pub(super) async fn run(flags: &Flags, out: &mut Output) -> Result {
 
 /// Makes the checks that need no answer from other members.
 async fn preview(agent: &Client, options: &Options, out: &mut Output) -> Result {
+    let stats = agent.stats().await.map_err(failed("Error querying agent"))?;
+    if stats.get("serf").and_then(|section| section.get("encrypted")).is_some_and(|it| *it == "false") {
+        return Err("Error: the cluster is not encrypted, so it has no key to replace; set encrypt_key on all members first".into());
+    }
     let preview = Preview::of_cluster(agent, &options.excluded).await?;
     let absent = absent_members(agent).await;
 

@@ -1,18 +1,20 @@
 //! `serf kv put` and `delete`.
 
 use std::io::{self, IsTerminal};
+use std::time::Duration;
 
 use serde_json::json;
 use serfdom::proto::serf::state::VALUE_MAX;
 use serfdom::text::quote;
 use serfdom_client::remote::values::{self, Change, Value};
+use tokio::time::timeout;
 
 use super::bulk::{check_copies, print_keys, wait_for_copies, with_progress};
 use super::{
     argument, call_failed, connect_for_change, copies, selected_prefix, utf8, valid_key, wrong_arguments,
 };
 use crate::commands::input::read_file_or_stdin;
-use crate::commands::{Failure, Result, counted, info};
+use crate::commands::{Failure, Result, counted, info, reconnect};
 use crate::flags::Flags;
 use crate::output::{Output, note};
 
@@ -57,10 +59,25 @@ pub(super) async fn delete(flags: &Flags, out: &mut Output) -> Result {
         report_dry_run(Vec::from_iter(value), out);
         return Ok(());
     }
+    // The deletion is still written, because the key may be on its way.
+    let is_missing = out.is_terminal && !out.is_json && is_missing(flags, key).await;
     write(flags, &Change::Delete(key.to_owned()), copies).await?;
 
+    if is_missing {
+        out.line(format!(
+            "There was no key {}. To delete all keys that begin with it, add -prefix.",
+            quote(key.as_bytes())
+        ));
+        return Ok(());
+    }
     out.report(format!("Deleted {}", quote(key.as_bytes())), &json!({"key": key, "deleted": true}));
     Ok(())
+}
+
+/// False if the agent can't tell at once.
+async fn is_missing(flags: &Flags, key: &str) -> bool {
+    let lookup = async { values::get(&reconnect(flags).await.ok()?, key).await.ok() };
+    matches!(timeout(Duration::from_secs(1), lookup).await, Ok(Some(None)))
 }
 
 async fn delete_prefix(flags: &Flags, prefix: &str, copies: usize, out: &mut Output) -> Result {

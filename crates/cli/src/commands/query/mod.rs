@@ -2,6 +2,7 @@
 
 mod capacity;
 mod dispatch;
+mod doubts;
 mod execution;
 mod plain;
 mod planner;
@@ -115,7 +116,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let query = QueryRequest { filter_nodes, filter_tags, request_ack, relay_factor, timeout, name, payload };
     let selector = MemberSelector::of(flags)?;
     let batch_size = rolling::batch_size(flags)?;
+    doubts::check_tags(&query, batch_size.is_some(), out)?;
     let agent = connect(flags).await?;
+    doubts::check_payload(&agent, flags, out).await?;
 
     if batch_size.is_none() && flags.is_on("dry-run") {
         selector.validate(&agent).await?;

@@ -3,7 +3,7 @@
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use super::execution::{Addressing, Execution};
-use super::report::{Detail, Report};
+use super::report::{Detail, Outcome, Report};
 use super::*;
 
 pub(super) async fn run(
@@ -16,6 +16,8 @@ pub(super) async fn run(
         require_complete_members(agent).await?;
     }
     let nodes = live_names(agent, query, selector).await?;
+    let mut dead = selector.members(agent, member_filter(query, "failed")).await?;
+    dead.retain(|member| !nodes.contains(&member.name));
     let addressing = if selector.has_conditions() { Addressing::Names } else { Addressing::Filters };
 
     let execution = Execution::start(agent, query, &nodes, addressing).await;
@@ -23,7 +25,10 @@ pub(super) async fn run(
     let mut outcomes: FuturesUnordered<_> =
         nodes.iter().map(async |node| (node, execution.outcome(node).await)).collect();
 
-    let mut report = Report::new(nodes.len(), Detail::Full);
+    let mut report = Report::new(nodes.len() + dead.len(), Detail::Full);
+    for member in &dead {
+        report.print(&member.name, &Outcome::skipped("the member has failed"), Duration::ZERO, out);
+    }
     while out.error.is_none()
         && let Some((node, outcome)) = outcomes.next().await
     {

@@ -33,6 +33,9 @@ pub(super) async fn run(flags: &Flags, name: &str, out: &mut Output) -> Result {
 
     let mut admin = Admin::connect(flags).await?;
     admin.require_peers(flags, |_| false)?;
+    if !(has_rights || flags.is_on("delete") || flags.is_on("force")) {
+        require_no_rights(&admin.status, name)?;
+    }
     if flags.is_on("dry-run") {
         return preview(flags, &admin, name, out);
     }
@@ -156,6 +159,16 @@ fn wanted_role(flags: &Flags, status: &Overview, name: &str) -> Result<Option<Ro
         )?;
     }
     Ok(Some(role))
+}
+
+/// A command without rights is more likely meant to show a role than to empty it.
+fn require_no_rights(status: &Overview, name: &str) -> Result {
+    let rights = lost_rights(status, &Role::new(name));
+    if rights.is_empty() {
+        return Ok(());
+    }
+    let (name, rights) = (escape_control(name), rights.join(" "));
+    Err(format!("The role '{name}' has these rights: {rights}. Nothing was changed. To take them all away, add -force.").into())
 }
 
 fn check_unused(status: &Overview, name: &str) -> Result {

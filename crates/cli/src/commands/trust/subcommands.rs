@@ -53,7 +53,8 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         synopsis: "Forget old tombstones, and sign unsigned values",
         about: "Forget the tombstones of keys that were deleted longer ago than deletion_retention, and sign the \
             agent's values that lack a valid signature. No other key is affected, so members may be down.",
-        output: SIGNED_VALUES,
+        output: "In JSON, `deletions` is the number of tombstones that were collected, `values` that of the values that were \
+            signed, and `keys` lists the first 1,000 of those.",
         failure: "A member runs a release before 0.4, or the agent retains values that you should check first.",
         examples: &[("serf trust collect", "Make room for new keys.")],
         ..Subcommand::PLAIN

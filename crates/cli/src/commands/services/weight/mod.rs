@@ -12,6 +12,7 @@ use serfdom_client::remote::wire::DRAIN_TIMEOUT;
 use self::pool::Pool;
 use super::list::NOT_READ;
 use super::*;
+use crate::commands::slips::emptied_services;
 
 pub(super) const FORMS: &str =
     "Write `serf services weight ID WEIGHT`, or `serf services weight NAME TAG=WEIGHT...`.";
@@ -304,14 +305,8 @@ async fn apply(
 }
 
 fn require_other_instance(step: &Step, instances: &[InstanceDocument]) -> Result {
-    let mut available = instances.iter().filter(|instance| instance.available);
-
-    let Some(lost) = available.clone().find(|instance| step.covers(instance)) else { return Ok(()) };
-    if available.any(|other| other.name.eq_ignore_ascii_case(&lost.name) && !step.covers(other)) {
-        return Ok(());
-    }
-
-    let name = escape_control(&lost.name);
+    let emptied = emptied_services(instances, |instance| step.covers(instance));
+    let Some(name) = emptied.first().map(escape_control) else { return Ok(()) };
     Err(format!(
         "{NOT_CHANGED}: with the weight 0, the service '{name}' would have no available instance; make another one \
          available, or add -allow-outage"
