@@ -107,7 +107,7 @@ impl Core {
         // The member would refuse the call too, but would also report it as an alarm.
         if let Some(role) = self.own_role().filter(|_| call != name::MAINTENANCE_STATUS) {
             let allowed = role.require(Right::Maintain, member.as_bytes());
-            allowed.map_err(|error| MaintenanceError::new(ErrorKind::Unanswered, error))?;
+            allowed.map_err(|error| MaintenanceError::new(ErrorKind::Disabled, error))?;
         }
 
         let response = peers::call::<Result<T>>(&self.serf, member, call, body, timeout).await;

@@ -67,7 +67,7 @@ fn audit_mode_accepts_and_reports_until_the_cluster_enforces_roles() {
     assert_eq!(trust_list(&ops)["revoked"], json!([]));
 
     let collected = parse(&succeed(&ops, "trust collect -format=json"));
-    assert_eq!(collected, json!({"values": 2, "keys": ["config/x", "config/y"]}));
+    assert_eq!(collected, json!({"values": 2, "keys": ["config/x", "config/y"], "deletions": 0}));
     assert_findings(&ops, &[], &["unsigned-values ops"]);
     assert_findings(&web, &[], &["unsigned-values web-1"]);
 

@@ -88,7 +88,7 @@ fn narrowing_a_role_or_revoking_a_group_needs_force_while_it_has_members() {
     succeed(&ops, "revoke web-* -force");
     assert_eq!(ops.status_of("web-1"), None);
 
-    succeed(&ops, "trust role web");
+    succeed(&ops, "trust role web -force");
     assert_eq!(trust_list(&ops)["roles"]["web"], json!({}));
 }
 
