@@ -15,8 +15,9 @@ from testbed.runner import Job, parse_arguments, positive, run_jobs
 def play(arguments: argparse.Namespace, seed: int, cluster: Cluster) -> None:
     cluster.has_roles = "roles" not in arguments.without
     cluster.has_sites = "sites" not in arguments.without
-    # With a short retention, `trust collect` has deletions to collect.
-    cluster.settings = {"deletion_retention": "1s", "bind": "0.0.0.0"} | dict(setting.split("=", 1) for setting in arguments.set)
+    # With a short retention, `trust collect` has deletions to collect. Lost machines hold up admin commands until they expire.
+    cluster.settings = {"deletion_retention": "1s", "reconnect_timeout": "45s", "bind": "0.0.0.0"}
+    cluster.settings |= dict(setting.split("=", 1) for setting in arguments.set)
     cluster.disk_size = "8m"
 
     needs = {"collect": cluster.has_roles, "site": cluster.has_sites}
@@ -43,7 +44,7 @@ def main() -> int | str | None:
     repeatable = partial(parser.add_argument_group("repeatable options").add_argument, action="append", default=[])
     repeatable("--without", choices=["roles", "sites"], help="turn a feature off")
     repeatable("--fault", choices=FAULTS, metavar="NAME", help=f"use only these faults: {', '.join(FAULTS)}")
-    repeatable("--set", metavar="KEY=TEXT", help="a setting of all agents, such as reconnect_timeout=60s")
+    repeatable("--set", metavar="KEY=TEXT", help="a setting of all agents, such as stale_after=3s")
 
     arguments = parse_arguments(parser)
     if arguments.agents < SEED_COUNT:

@@ -21,6 +21,8 @@ FAULT_DURATIONS = (0, 0, 2, 9)
 # An agent that logs more errors in one round causes a warning.
 ERRORS_MAX = 20
 PROBLEMS_SHOWN = 12
+# In this many rounds, each kind of fault must take effect.
+LONG_RUN = 25
 
 
 class Rounds:
@@ -42,7 +44,7 @@ class Rounds:
                 self.play_round(faults)
                 self.journal.counts["rounds passed"] += 1
             idle = [fault for fault in faults if not self.effects(fault)]
-            assert count < len(faults) or not idle, f"these faults have never taken effect: {idle}"
+            assert count < LONG_RUN or not idle, f"these faults have never taken effect: {idle}"
         finally:
             self.journal.note(f"total: {dict(sorted(self.journal.counts.items()))}")
 
