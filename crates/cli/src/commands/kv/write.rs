@@ -74,10 +74,10 @@ pub(super) async fn delete(flags: &Flags, out: &mut Output) -> Result {
     Ok(())
 }
 
-/// False if the agent can't tell at once.
+/// False if the agent can't tell soon. One that has just started needs a moment to be sure that a key is missing.
 async fn is_missing(flags: &Flags, key: &str) -> bool {
     let lookup = async { values::get(&reconnect(flags).await.ok()?, key).await.ok() };
-    matches!(timeout(Duration::from_secs(1), lookup).await, Ok(Some(None)))
+    matches!(timeout(Duration::from_secs(3), lookup).await, Ok(Some(None)))
 }
 
 async fn delete_prefix(flags: &Flags, prefix: &str, copies: usize, out: &mut Output) -> Result {

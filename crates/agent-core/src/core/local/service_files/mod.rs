@@ -52,7 +52,8 @@ struct Content {
 }
 
 impl ServiceFiles {
-    /// A missing or damaged file has no services, and a copied one only its drains. One that cannot be read, or has a newer format, is an error.
+    /// A missing or damaged file has no services, and a copied one only its drains. One that cannot be read, or has a
+    /// newer format, is an error.
     pub(super) fn open(
         data_dir: &Path,
         is_copy: bool,
