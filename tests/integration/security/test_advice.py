@@ -241,6 +241,7 @@ def test_second_admin_finishes_a_revocation(cluster):
     cluster.network.heal()
     cluster.start(cluster.gone)
 
+    expect([successor], failed_members, names([n1]))
     follow(successor, advice(successor, "revocation-unfinished"), "revoke")
     cluster.start([n1])
     expect_safe(cluster, "revocation-unfinished")
