@@ -12,7 +12,7 @@ pub(super) fn check_tags(query: &QueryRequest, is_rolling: bool, out: &Output) -
     let Some((key, _)) = tags.find(|(_, expression)| expression.is_empty()) else { return Ok(()) };
 
     let doubt = format!("-tag {key}= has no value, and would select every member");
-    let way_out = format!("If you mean that, write -tag {}.", shell_word(&Text::from(format!("{key}=.*"))));
+    let way_out = format!("If you mean that, write -tag {}.", shell_word(format!("{key}=.*")));
     if is_rolling {
         return Err(escape_control(format!("Error: {doubt}, so nothing was done. {way_out}")).into());
     }
