@@ -211,15 +211,19 @@ impl Subcommand {
 pub(crate) type Result<T = (), E = Failure> = std::result::Result<T, E>;
 
 /// Why a command ended early.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Failure {
     /// The message is printed.
+    #[error("{0}")]
     Message(String),
     /// Invalid arguments. The message and a pointer to the help are printed.
+    #[error("{0}")]
     Usage(String),
     /// No action was requested. The command's help is printed.
+    #[error("")]
     Help,
     /// Only the exit code remains; nothing more is printed.
+    #[error("")]
     Exit(u8),
 }
 

@@ -3,7 +3,7 @@
 use serfdom_agent::command_line::{nearest, shell_word};
 use serfdom_client::Text;
 
-use crate::command::Command;
+use crate::command::{Command, Result};
 use crate::commands::query;
 use crate::flags::{Flag, Flags, Kind, flag_name};
 use crate::output::escape_control;
@@ -52,7 +52,7 @@ const DEPLOY_FLAGS: [&str; 4] = ["at-a-time", "results", "service", "where"];
 const SELECTORS: [&str; 5] = ["node", "where", "tag", "service", "at-a-time"];
 
 /// Returns the notes about flags that are dropped as in HashiCorp's Serf, or the reason to refuse the line.
-pub(crate) fn check(command: &Command, words: &[Text], flags: &Flags) -> Result<Vec<String>, String> {
+pub(crate) fn check(command: &Command, words: &[Text], flags: &Flags) -> Result<Vec<String>> {
     check_values(command, flags)?;
     check_dashes(flags)?;
     check_arguments(command, words, flags)?;
@@ -96,7 +96,7 @@ fn is_setting(command: &Command, flag: Flag) -> bool {
 }
 
 /// With an unset variable, `-reason $WHY -node=web-2` would drain the local node.
-fn check_values(command: &Command, flags: &Flags) -> Result<(), String> {
+fn check_values(command: &Command, flags: &Flags) -> Result {
     let mut swallowed = flags.taken_as_values.iter();
     let Some((flag, next)) = swallowed.find(|(_, next)| !is_lenient(command, next.name)) else {
         return Ok(());
@@ -106,24 +106,25 @@ fn check_values(command: &Command, flags: &Flags) -> Result<(), String> {
     Err(format!(
         "Error: -{name} has no value, so it would take -{} as one. Nothing was changed. Write -{name}={value}.",
         next.name
-    ))
+    ).into())
 }
 
 /// A chat or a word processor turns the hyphens of a pasted flag into a dash.
-fn check_dashes(flags: &Flags) -> Result<(), String> {
+fn check_dashes(flags: &Flags) -> Result {
     for word in flags.split_arguments().0.iter().map(Text::to_string) {
         let Some(rest) = word.strip_prefix(['\u{2010}', '\u{2011}', '–', '—', '−']) else { continue };
         if rest.split('=').next().is_some_and(|name| flags.has(name)) {
             let meant = shell_word(format!("-{rest}"));
             return Err(format!(
                 "Error: a flag begins with a typographic dash. Nothing was changed. Write {meant}."
-            ));
+            )
+            .into());
         }
     }
     Ok(())
 }
 
-fn check_arguments(command: &Command, words: &[Text], flags: &Flags) -> Result<(), String> {
+fn check_arguments(command: &Command, words: &[Text], flags: &Flags) -> Result {
     let (arguments, _) = flags.split_arguments();
     let has_payload = command.flag("payload-file").is_some();
     let is_misplaced =
@@ -146,7 +147,7 @@ fn check_arguments(command: &Command, words: &[Text], flags: &Flags) -> Result<(
     if has_payload && arguments.len() == 2 {
         message += "\nIf it really is the payload, put -- in front of it.";
     }
-    Err(message)
+    Err(message.into())
 }
 
 fn slips<'a>(command: &Command, flags: &'a Flags) -> Vec<Slip<'a>> {
@@ -286,7 +287,7 @@ mod tests {
         values.map(|value| format!("-{}{value}", flag.name))
     }
 
-    fn read(command: &Command, line: &str) -> (Flags, Result<Vec<String>, String>) {
+    fn read(command: &Command, line: &str) -> (Flags, Result<Vec<String>>) {
         let words = Vec::from_iter(line.split_whitespace().map(Text::from));
         let flags = command.parse(&words).expect(line);
         let verdict = check(command, &words, &flags);
@@ -320,7 +321,7 @@ mod tests {
                     assert_eq!(notes.len(), 1, "{case}");
                 }
                 (_, Err(error)) => {
-                    let corrected = corrections(command, &error).pop().expect(&case);
+                    let corrected = corrections(command, &error.to_string()).pop().expect(&case);
                     assert!(corrected.given(flag.name).is_some() && corrected.arguments == ["x"], "{error}");
                 }
             }
@@ -357,7 +358,7 @@ mod tests {
             (event(), "-Dry-run --Dry-Run -DRY -dryrun --dryrun -dry-rn -node=a -Node=a"),
         ] {
             for payload in payloads.split(' ') {
-                let error = read(command, &format!("x {payload}")).1.expect_err(payload);
+                let error = read(command, &format!("x {payload}")).1.expect_err(payload).to_string();
                 assert!(error.contains("looks like a flag"), "{error}");
                 assert_eq!(read(command, &format!("x -- {payload}")).1, Ok(Vec::new()));
             }

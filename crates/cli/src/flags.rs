@@ -87,7 +87,7 @@ impl Flag {
     }
 
     /// Converts a value to JSON.
-    fn parse(self, text: &str) -> Result<Value, String> {
+    fn parse(self, text: &str) -> Result<Value, FlagError> {
         let value = match self.kind {
             Kind::Text | Kind::List => Ok(text.into()),
             Kind::Switch => boolean(text).map(Value::from).ok_or("parse error"),
@@ -102,7 +102,7 @@ impl Flag {
     }
 
     /// Adds a valid example to the message about a missing or invalid value.
-    fn with_example(self, message: &str) -> String {
+    fn with_example(self, message: &str) -> FlagError {
         let flag = format!("-{}", self.name);
         let example = match self.kind {
             Kind::Duration => format!("a number with a unit, as in {flag}=500ms, {flag}=10s or {flag}=1m30s"),
@@ -110,7 +110,7 @@ impl Flag {
             Kind::Switch => format!("{flag}, {flag}=true or {flag}=false"),
             Kind::Text | Kind::List => self.form(),
         };
-        format!("{message}\nWrite {example}.")
+        format!("{message}\nWrite {example}.").into()
     }
 }
 

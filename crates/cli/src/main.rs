@@ -84,8 +84,8 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
     };
     match doubts::check(command, arguments, &flags) {
         Ok(notes) => notes.iter().for_each(|text| error_line(&format!("Note: {}", escape_control(text)))),
-        Err(error) => {
-            error_line(&error);
+        Err(failure) => {
+            error_line(&failure.to_string());
             return 1;
         }
     }

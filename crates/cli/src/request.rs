@@ -3,7 +3,7 @@
 use serfdom_agent::command_line::shell_word;
 use serfdom_client::Text;
 
-use crate::command::Command;
+use crate::command::{Command, Failure};
 use crate::commands::{named, version};
 use crate::flags::DASH_HINT;
 use crate::output::escape_control;
@@ -77,7 +77,7 @@ pub(crate) fn classify(arguments: &[Text], terminals: Terminals) -> Request<'_> 
                 overview::usage().trim_end().into()
             })
         }
-        Err(message) if terminals.stderr => Request::Explain(unknown_command(&word, message, own), UNKNOWN),
+        Err(message) if terminals.stderr => Request::Explain(unknown_command(&word, &message, own), UNKNOWN),
         Err(message) => Request::Explain(format!("{message}\n\n{}", overview::usage()), UNKNOWN),
     }
 }
@@ -88,14 +88,14 @@ fn requested_help(text: String, terminals: Terminals) -> Request<'static> {
 }
 
 /// The error for a terminal, which the list of all commands would push off the screen. `flags` precede the word.
-fn unknown_command(word: &str, message: String, flags: &[Text]) -> String {
+fn unknown_command(word: &str, message: &Failure, flags: &[Text]) -> String {
     let message = match hints::for_command(word) {
         Some(meant) => format!("There is no command '{word}'. Did you mean '{meant}'?"),
         // The word may be the value of a flag.
         None if !flags.is_empty() && !flags.iter().any(is_help) => {
             format!("{message} Flags follow the command.")
         }
-        None => message,
+        None => message.to_string(),
     };
     format!("{}\nRun `serf help` for all commands.", escape_control(message))
 }

@@ -110,11 +110,11 @@ pub(crate) const COMMANDS: &[&Command] = &[
 const FORMAT: Flag = Flag::text("format", "FORMAT").or("text").help("Print the result as text or json.");
 
 /// Finds a command by its name. The error suggests a similar name.
-pub(crate) fn named(name: &str) -> Result<&'static Command, String> {
+pub(crate) fn named(name: &str) -> Result<&'static Command> {
     COMMANDS.iter().copied().find(|command| command.name == name).ok_or_else(|| {
         let meant = nearest(name, COMMANDS.iter().map(|command| command.name).chain(["help"]));
         let hint = meant.map(|meant| format!(" Did you mean '{meant}'?")).unwrap_or_default();
-        format!("There is no command '{name}'.{hint}")
+        format!("There is no command '{name}'.{hint}").into()
     })
 }
 

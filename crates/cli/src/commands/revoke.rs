@@ -80,9 +80,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
             // Each live member has checked its revocations before it took the key.
             Ok(status) if status.takes_requests => (is_rotated, result) = (true, Ok(())),
             Ok(status) => (is_rotated, stale) = (true, stale_invitations(&status)),
-            Err(reason) => {
-                result = Err(can_still_read(&reason, id));
-            }
+            Err(reason) => result = Err(can_still_read(&reason, id)),
         }
     }
 
@@ -322,9 +320,8 @@ async fn replace_key(
     invitation: Option<&Invitation>,
     target: &str,
     out: &mut Output,
-) -> Result<Overview, String> {
-    let text = |failure| if let Failure::Message(text) = failure { text } else { String::new() };
-    let status = required_status(&admin.agent).await.map_err(text)?;
+) -> Result<Overview> {
+    let status = required_status(&admin.agent).await?;
     if status.is_cut_off {
         return Err(
             "Error: the agent is cut off from its cluster, so no other member has the revocation.".into()
@@ -334,7 +331,8 @@ async fn replace_key(
         let name = escape_control(&member.name);
         return Err(format!(
             "Error: '{name}' is not verified now. Wait until it is, or shut it out with -force."
-        ));
+        )
+        .into());
     }
 
     let mut options = Options::default();
@@ -342,13 +340,11 @@ async fn replace_key(
     options.excluded = status.unverified.iter().map(|member| member.name.clone()).collect_tree();
     options.excluded.extend(status.excluded.iter().cloned());
 
-    let progress: Progress = rotate::follow(&admin.agent, &options, out).await.map_err(text)?;
+    let progress: Progress = rotate::follow(&admin.agent, &options, out).await?;
     progress.warnings.iter().for_each(|warning| info::warn(warning));
     if !progress.is_rotated {
-        return Err(Vec::from_iter(
-            progress.errors.iter().map(|error| format!("Error: {}.", escape_control(error))),
-        )
-        .join("\n"));
+        let errors = progress.errors.iter().map(|error| format!("Error: {}.", escape_control(error)));
+        return Err(Vec::from_iter(errors).join("\n").into());
     }
 
     progress.errors.iter().for_each(|error| info::warn(error));
@@ -356,7 +352,7 @@ async fn replace_key(
     Ok(status)
 }
 
-fn can_still_read(reason: &str, target: &str) -> Failure {
+fn can_still_read(reason: &Failure, target: &str) -> Failure {
     let target = shell_argument(target, "NAME");
     format!("{reason}\nThe machine can still read all gossip, and keeps its rights on any member that the revocation \
         has not reached. Remove the cause, and run `serf revoke {target}`.").into()

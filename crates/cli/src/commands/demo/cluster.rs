@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::machine::{BREAK, PLAN_VARIABLE, REPAIR};
-use crate::command::Result;
+use crate::command::{Failure, Result};
 use crate::commands::failed;
 use crate::commands::keygen::new_key;
 use crate::output::Output;
@@ -59,15 +59,15 @@ impl Cluster {
         self.observer.plan[key].as_str().unwrap_or_default()
     }
 
-    pub(super) fn kill(&mut self, name: &str) -> Result<(), String> {
+    pub(super) fn kill(&mut self, name: &str) -> Result {
         self.running(name).map(Machine::kill)
     }
 
-    pub(super) fn break_web_server(&mut self, name: &str) -> Result<(), String> {
+    pub(super) fn break_web_server(&mut self, name: &str) -> Result {
         self.running(name)?.set_broken(true)
     }
 
-    pub(super) async fn revive(&mut self, name: &str, out: &mut Output) -> Result<(), String> {
+    pub(super) async fn revive(&mut self, name: &str, out: &mut Output) -> Result {
         let program = self.program.clone();
         let machine = self.named(name)?;
         if machine.is_running() {
@@ -90,17 +90,17 @@ impl Cluster {
         Ok(())
     }
 
-    fn named(&mut self, name: &str) -> Result<&mut Machine, String> {
+    fn named(&mut self, name: &str) -> Result<&mut Machine> {
         let found = self.web_servers.iter_mut().find(|machine| machine.name == name);
-        found
-            .ok_or_else(|| format!("'{name}' is not a web server. Choose one of {}.", WEB_SERVERS.join(", ")))
+        let choices = WEB_SERVERS.join(", ");
+        found.ok_or_else(|| format!("'{name}' is not a web server. Choose one of {choices}.").into())
     }
 
-    fn running(&mut self, name: &str) -> Result<&mut Machine, String> {
+    fn running(&mut self, name: &str) -> Result<&mut Machine> {
         let machine = self.named(name)?;
         match machine.is_running() {
             true => Ok(machine),
-            false => Err(format!("{name} is down. Type `revive {name}` to start it again.")),
+            false => Err(format!("{name} is down. Type `revive {name}` to start it again.").into()),
         }
     }
 }
@@ -114,8 +114,8 @@ struct Machine {
 }
 
 impl Machine {
-    async fn start(program: &Path, name: &'static str, mut plan: Value) -> Result<Self, String> {
-        let not_started = |reason: String| format!("Error starting {name}: {reason}");
+    async fn start(program: &Path, name: &'static str, mut plan: Value) -> Result<Self> {
+        let not_started = |reason: String| Failure::from(format!("Error starting {name}: {reason}"));
         plan["node_name"] = name.into();
 
         let process = spawn(program, name, &plan).map_err(|error| not_started(os_error(&error)))?;
@@ -126,7 +126,7 @@ impl Machine {
         else {
             return Err(not_started(format!("its agent was not ready after {START_TIMEOUT:?}")));
         };
-        machine.plan = plan.map_err(not_started)?;
+        machine.plan = plan.map_err(|failure| not_started(failure.to_string()))?;
         Ok(machine)
     }
 
@@ -134,13 +134,10 @@ impl Machine {
         matches!(self.process.try_wait(), Ok(None))
     }
 
-    fn set_broken(&mut self, is_broken: bool) -> Result<(), String> {
+    fn set_broken(&mut self, is_broken: bool) -> Result {
         if is_broken == self.is_broken {
-            return Err(format!(
-                "{} is already {}.",
-                self.name,
-                if is_broken { "broken" } else { "running" }
-            ));
+            let state = if is_broken { "broken" } else { "running" };
+            return Err(format!("{} is already {state}.", self.name).into());
         }
 
         self.is_broken = is_broken;
@@ -176,7 +173,7 @@ fn spawn(program: &Path, name: &str, plan: &Value) -> io::Result<Child> {
 
 /// Reads a machine's output up to the agent's banner, and copies the addresses in it to the plan. If the machine exits
 /// first, the error is its last message.
-fn with_addresses(mut plan: Value, output: ChildStdout) -> Result<Value, String> {
+fn with_addresses(mut plan: Value, output: ChildStdout) -> Result<Value> {
     let mut last_message = "its agent has exited".to_owned();
     for line in BufReader::new(output).lines().map_while(Result::ok) {
         let record: Value = serde_json::from_str(&line).unwrap_or_default();
@@ -191,5 +188,5 @@ fn with_addresses(mut plan: Value, output: ChildStdout) -> Result<Value, String>
         }
         last_message = record["message"].as_str().unwrap_or(&line).to_owned();
     }
-    Err(last_message)
+    Err(last_message.into())
 }

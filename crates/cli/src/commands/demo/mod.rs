@@ -178,10 +178,10 @@ async fn obey(line: &str, cluster: &mut Cluster, out: &mut Output) {
         _ => Err(format!(
             "The demo doesn't understand '{line}'. Type kill NAME, break NAME, revive NAME or quit, and run other \
              commands in a second terminal."
-        )),
+        ).into()),
     };
-    if let Err(message) = result {
-        out.line(escape_control(message));
+    if let Err(failure) = result {
+        out.line(escape_control(failure.to_string()));
     }
 }
 

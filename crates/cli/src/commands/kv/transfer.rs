@@ -120,19 +120,21 @@ fn is_list(text: &str) -> bool {
 }
 
 /// Checks the form of a file, and the limits of each key and value.
-fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Vec<Value>, String> {
+fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Vec<Value>> {
     match trim(text) {
         "" => return Err("the file is empty (to delete all keys, run `serf kv delete -all`)".into()),
         // Go writes an empty list like this.
         "null" => return Ok(Vec::new()),
-        _ if is_list(text) => return consul_list::parse(text, warnings).map_err(|error| error.to_string()),
+        _ if is_list(text) => {
+            return consul_list::parse(text, warnings).map_err(|error| error.to_string().into());
+        }
         _ => {}
     }
 
     let values = serde_json::from_str::<Document>(text).map_err(|error| describe(text, &error))?.values;
     let mut keys = HashSet::new();
     if let Some(repeated) = values.iter().find(|value| !keys.insert(&value.key)) {
-        return Err(format!("the key {} appears twice", quote(repeated.key.as_bytes())));
+        return Err(format!("the key {} appears twice", quote(repeated.key.as_bytes())).into());
     }
     Ok(values)
 }

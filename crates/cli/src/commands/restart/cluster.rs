@@ -36,10 +36,8 @@ pub(super) async fn run(selector: &MemberSelector, size: usize, flags: &Flags, o
             return Err("Error: results cannot be printed; no more agents will be restarted".into());
         }
 
-        if !report.has_failure()
-            && let Err(failure) = restarted.check(&agent, flags).await
-        {
-            report.set_late_failure(failure);
+        if !report.has_failure() {
+            report.late_failure = restarted.check(&agent, flags).await.err();
         }
 
         if report.has_failure() {

@@ -112,7 +112,7 @@ pub(super) struct Report {
     skipped: usize,
     not_restarted: usize,
     /// What is wrong with a member that already has its record.
-    late_failure: Option<String>,
+    pub(super) late_failure: Option<Failure>,
     /// Whether `-node` names each member.
     has_names: bool,
     /// The skipped members that are alive, but cannot restart in place.
@@ -128,11 +128,6 @@ impl Report {
 
     pub(super) fn has_failure(&self) -> bool {
         self.failed > 0 || self.late_failure.is_some()
-    }
-
-    /// Records what is wrong with a member that already has its record.
-    pub(super) fn set_late_failure(&mut self, failure: String) {
-        self.late_failure = Some(failure);
     }
 
     /// Counts a member and prints its record.
@@ -177,7 +172,7 @@ impl Report {
         }
 
         if let Some(failure) = &self.late_failure {
-            return Err(format!("Error: {}; no further agent was restarted", escape_control(failure)).into());
+            return Err(escape_control(format!("Error: {failure}; no further agent was restarted")).into());
         }
         if self.has_failure() {
             return Err(Failure::Exit(1));

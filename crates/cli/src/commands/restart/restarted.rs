@@ -8,6 +8,7 @@ use serfdom_client::Client;
 use serfdom_client::message::{MembersFilteredRequest, Status};
 
 use super::member::Restart;
+use crate::command::Result;
 use crate::commands::members::list;
 use crate::flags::Flags;
 
@@ -37,7 +38,7 @@ impl RestartedMembers {
     /// Fails unless all members are alive, and those of the last batch are still ready. The error is not escaped.
     ///
     /// Only the last batch receives a call, so the number of calls stays linear in the number of members.
-    pub(super) async fn check(&self, agent: &Client, flags: &Flags) -> Result<(), String> {
+    pub(super) async fn check(&self, agent: &Client, flags: &Flags) -> Result {
         if self.names.is_empty() {
             return Ok(());
         }
@@ -46,32 +47,32 @@ impl RestartedMembers {
         join_all(self.latest.iter().map(|run| run.require_ready(flags))).await.into_iter().collect()
     }
 
-    async fn require_alive(&self, agent: &Client) -> Result<(), String> {
+    async fn require_alive(&self, agent: &Client) -> Result {
         let members = list(agent, MembersFilteredRequest::default()).await;
         let members = members.map_err(|error| format!("the member list is not available: {error}"))?;
 
         let alive = members.iter().filter(|member| member.status() == Status::Alive);
         let alive: BTreeSet<String> = alive.map(|member| member.name.to_string()).collect_tree();
         match self.names.difference(&alive).next() {
-            Some(name) => Err(format!("'{name}' is no longer alive after its restart")),
+            Some(name) => Err(format!("'{name}' is no longer alive after its restart").into()),
             None => Ok(()),
         }
     }
 }
 
 impl NewRun {
-    async fn require_ready(&self, flags: &Flags) -> Result<(), String> {
+    async fn require_ready(&self, flags: &Flags) -> Result {
         let name = self.member.as_str();
         let now = Restart::new(flags, Some(name), None).wait_for_status().await;
         let now = now.map_err(|error| format!("'{name}' no longer responds after its restart: {error}"))?;
 
         // A service manager starts a program again that has crashed.
         if now.run_id != self.run_id {
-            return Err(format!("'{name}' has started once more after its restart"));
+            return Err(format!("'{name}' has started once more after its restart").into());
         }
         match &now.not_ready {
             Some(reason) if now.not_ready != self.not_ready => {
-                Err(format!("'{name}' is no longer ready after its restart: {reason}"))
+                Err(format!("'{name}' is no longer ready after its restart: {reason}").into())
             }
             _ => Ok(()),
         }

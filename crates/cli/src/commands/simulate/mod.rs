@@ -434,12 +434,13 @@ fn integer_in(flags: &Flags, name: &str, least: usize, most: usize) -> Result<us
 }
 
 /// Parses the share in a flag, from 0 to 0.9, such as `0.1` or `10%`.
-fn share(flags: &Flags, name: &str) -> Result<f64, String> {
-    let given = flags.text(name);
-    let text = given.as_str();
+fn share(flags: &Flags, name: &str) -> Result<f64> {
+    let text: &str = &flags.text(name);
     let (number, scale) = text.strip_suffix('%').map_or((text, 1.0), |percent| (percent.trim(), 100.0));
     let share = number.parse().ok().map(|it: f64| it / scale).filter(|share| (0.0..=0.9).contains(share));
-    share.ok_or_else(|| format!("Invalid -{name}: {text}. It must be a share such as 0.1 or 10%, up to 0.9."))
+    share.ok_or_else(|| {
+        format!("Invalid -{name}: {text}. It must be a share such as 0.1 or 10%, up to 0.9.").into()
+    })
 }
 
 fn duration_in(flags: &Flags, name: &str, least: &str, most: &str) -> Result<Duration> {

@@ -10,7 +10,7 @@ use serfdom_client::remote::trust::Request;
 use crate::commands::admin::{NAMED_MAX, await_live_members, request, required_status, warn_of_retained};
 use crate::commands::connect::{connect, connect_to_read};
 use crate::commands::input::read_file_or_stdin;
-use crate::commands::{Result, counted, first_of, info};
+use crate::commands::{Failure, Result, counted, first_of, info};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control};
 
@@ -44,19 +44,16 @@ pub(super) async fn export(flags: &Flags, out: &mut Output) -> Result {
 
 pub(super) async fn import(flags: &Flags, path: &str, out: &mut Output) -> Result {
     let file = serfdom::text::decode(&read_file_or_stdin("records", path, FILE_MAX)?);
-    let failure = |reason| {
-        escape_control(format!("Error reading the records in '{path}': {reason}; nothing was changed"))
+    let failure = |reason: Failure| -> Failure {
+        escape_control(format!("Error reading the records in '{path}': {reason}; nothing was changed")).into()
     };
     let backup = parse(&file.text).map_err(failure)?;
 
     let agent = connect(flags).await?;
     let cluster = required_status(&agent).await?.status.cluster;
     if backup.cluster != cluster {
-        return Err(failure(format!(
-            "they belong to the cluster {}, but the agent is in {cluster}",
-            backup.cluster
-        ))
-        .into());
+        let reason = format!("they belong to the cluster {}, but the agent is in {cluster}", backup.cluster);
+        return Err(failure(reason.into()));
     }
 
     // A role would give its rights to an invitation whose revocation has not arrived yet.
@@ -85,15 +82,17 @@ pub(super) async fn import(flags: &Flags, path: &str, out: &mut Output) -> Resul
     Ok(())
 }
 
-fn parse(text: &str) -> Result<Backup, String> {
+fn parse(text: &str) -> Result<Backup> {
     let document: serde_json::Value = serde_json::from_str(text).map_err(|error| describe(text, &error))?;
     match document["format"].as_u64() {
         Some(format) if format == u64::from(FORMAT) => {}
         None if document.get("records").is_some() => {
-            return Err(format!("its 'format' must be the number {FORMAT}"));
+            return Err(format!("its 'format' must be the number {FORMAT}").into());
         }
         Some(format) => {
-            return Err(format!("the file has format {format}, and this version reads format {FORMAT}"));
+            return Err(
+                format!("the file has format {format}, and this version reads format {FORMAT}").into()
+            );
         }
         None => {
             return Err("the file is not from `serf trust export` (`serf kv import` restores values)".into());
@@ -102,7 +101,7 @@ fn parse(text: &str) -> Result<Backup, String> {
 
     let backup: Backup = serde_json::from_str(text).map_err(|error| describe(text, &error))?;
     match backup.records.iter().position(|record| decode(record).is_none()) {
-        Some(index) => Err(format!("record {} is damaged, or needs a later version", index + 1)),
+        Some(index) => Err(format!("record {} is damaged, or needs a later version", index + 1).into()),
         None => Ok(backup),
     }
 }

@@ -216,18 +216,18 @@ fn has_tag(instance: &InstanceDocument, tag: &str) -> bool {
 }
 
 /// The selected instances with each tag.
-fn by_tag<'a>(tags: &[&str], pool: &'a Pool) -> Result<Vec<Vec<&'a InstanceDocument>>, String> {
+fn by_tag<'a>(tags: &[&str], pool: &'a Pool) -> Result<Vec<Vec<&'a InstanceDocument>>> {
     if let Some(instance) = pool.selected().find(|it| tags.iter().filter(|tag| has_tag(it, tag)).count() > 1)
     {
         let title = Target::of(instance).title();
-        return Err(format!("the {title} has two of these tags, so its weight is ambiguous"));
+        return Err(format!("the {title} has two of these tags, so its weight is ambiguous").into());
     }
 
     let mut groups = Vec::new();
     for tag in tags {
         let group = Vec::from_iter(pool.selected().filter(|instance| has_tag(instance, tag)));
         if group.is_empty() {
-            return Err(format!("no selected instance has the tag '{}'", escape_control(tag)));
+            return Err(format!("no selected instance has the tag '{}'", escape_control(tag)).into());
         }
         groups.push(group);
     }

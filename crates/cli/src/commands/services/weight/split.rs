@@ -7,7 +7,7 @@ use super::percent::{EPSILON, Group, Part};
 use super::*;
 
 /// Plans the steps that give each tag its percentage, and the remainder to the other instances.
-pub(super) fn plan(percents: &[(&str, f64)], pool: &Pool) -> Result<Vec<Step>, String> {
+pub(super) fn plan(percents: &[(&str, f64)], pool: &Pool) -> Result<Vec<Step>> {
     require_whole_sites(pool)?;
     let tags = Vec::from_iter(percents.iter().map(|(tag, _)| *tag));
     let mut instances = by_tag(&tags, pool)?;
@@ -22,10 +22,8 @@ pub(super) fn plan(percents: &[(&str, f64)], pool: &Pool) -> Result<Vec<Step>, S
             .collect();
         let group = Group { percent, parts };
         if percent > 0.0 && group.serving_size() == 0.0 {
-            return Err(format!(
-                "no instance with the tag '{}' is available to take {percent}%",
-                escape_control(tag)
-            ));
+            let tag = escape_control(tag);
+            return Err(format!("no instance with the tag '{tag}' is available to take {percent}%").into());
         }
         groups.push(group);
     }
@@ -66,20 +64,21 @@ fn order(is_tagged: bool, old: u16, new: u16) -> (u8, u16) {
 }
 
 /// The instances without any of the tags keep their proportions. `taken` is the percentage of all tags.
-fn remainder(taken: f64, others: &[&InstanceDocument], pool: &Pool) -> Result<Group, String> {
+fn remainder(taken: f64, others: &[&InstanceDocument], pool: &Pool) -> Result<Group> {
     if taken > 100.0 + EPSILON {
-        return Err(format!("the percentages add up to {}, which is more than 100%", shares::text(taken)));
+        let sum = shares::text(taken);
+        return Err(format!("the percentages add up to {sum}, which is more than 100%").into());
     }
     let percent = if taken > 100.0 - EPSILON { 0.0 } else { 100.0 - taken };
+    let share = shares::text(percent);
 
     // After `green=100%`, a rollback has to bring the others back. It must not also revive some third version.
     let live = Vec::from_iter(others.iter().filter(|it| it.status() != Some(HealthStatus::Failed)));
     let is_revived = percent > 0.0 && live.iter().all(|instance| instance.weight == 0);
     if is_revived && live.iter().any(|instance| instance.tags != live[0].tags) {
-        let share = shares::text(percent);
         return Err(format!(
             "the other instances have the weight 0 and different tags, so add TAG={share} to choose among them"
-        ));
+        ).into());
     }
 
     let part = |it: &&InstanceDocument| Part {
@@ -88,22 +87,20 @@ fn remainder(taken: f64, others: &[&InstanceDocument], pool: &Pool) -> Result<Gr
     };
     let group = Group { percent, parts: others.iter().map(part).collect() };
     if percent > 0.0 && group.serving_size() == 0.0 {
-        return Err(format!(
-            "no other instance is available to take the remaining {}",
-            shares::text(percent)
-        ));
+        return Err(format!("no other instance is available to take the remaining {share}").into());
     }
     Ok(group)
 }
 
 /// A proxy balances over a site or the whole cluster, so a percentage of a few members would be true nowhere.
-fn require_whole_sites(pool: &Pool) -> Result<(), String> {
+fn require_whole_sites(pool: &Pool) -> Result {
     let mut left_out = pool.instances.iter().filter(|instance| !pool.is_selected(instance));
     match left_out.find(|instance| pool.selected().any(|selected| selected.site == instance.site)) {
         Some(instance) => Err(format!(
             "a percentage needs all instances of a site or of the cluster, but the {} is not selected",
             Target::of(instance).title()
-        )),
+        )
+        .into()),
         None => Ok(()),
     }
 }
