@@ -78,11 +78,18 @@ const ADDRESS_INTERVAL: Duration = Duration::from_secs(3);
 const TTL_MIN: Duration = Duration::from_secs(2);
 const TTL_MAX: Duration = Duration::from_secs(24 * 3600);
 
-async fn run(flags: &Flags, out: &mut Output) -> Result {
+struct Options {
+    engine: Engine,
+    ttl: Duration,
+    is_dry_run: bool,
+}
+
+fn parse_options(flags: &Flags, is_json: bool) -> Result<Options> {
+    let is_dry_run = flags.is_on("dry");
     if !flags.arguments.is_empty() {
         return Err(Failure::Usage("The command takes no arguments. Labels select the containers.".into()));
     }
-    if out.is_json && !flags.is_on("dry") {
+    if is_json && !is_dry_run {
         return Err(Failure::Usage("-format=json needs -dry.".into()));
     }
     let ttl = flags.duration("ttl");
@@ -92,14 +99,19 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
 
     let engine = Engine::new(&flags.text("engine")).map_err(failed("Error"))?;
+    Ok(Options { engine, ttl: ttl.to_std(), is_dry_run })
+}
+
+async fn run(flags: &Flags, out: &mut Output) -> Result {
+    let Options { engine, ttl, is_dry_run } = parse_options(flags, out.is_json)?;
     let agent = connect(flags).await?;
     let node = node_address(&agent).await?;
-    if flags.is_on("dry") {
+    if is_dry_run {
         return print_plan(&engine, node, out).await;
     }
 
     let (sender, inventory) = watch::channel(Inventory::default());
-    let registrar = Registrar::new(engine.socket(), ttl.to_std());
+    let registrar = Registrar::new(engine.socket(), ttl);
     let watcher = Watcher {
         engine: engine.socket().to_owned(),
         inventory,

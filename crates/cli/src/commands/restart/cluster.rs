@@ -8,28 +8,28 @@ use serfdom_client::message::{Member, Status};
 use serfdom_client::remote::maintenance::status;
 use serfdom_client::remote::wire::STATUS_TIMEOUT;
 
+use super::Options;
 use super::member::{OLD_AGENT_REMEDY, Restart};
 use super::report::{NAMES_SHOWN, Outcome, Report, progress};
 use super::restarted::{NewRun, RestartedMembers};
 use crate::command::Result;
 use crate::commands::connect::{connect, node_name};
 use crate::commands::maintenance::request;
-use crate::commands::{MemberSelector, Preview, first_of, names_of};
-use crate::flags::Flags;
+use crate::commands::{Preview, first_of, names_of};
 use crate::output::{Output, escape_control};
 
-pub(super) async fn run(selector: &MemberSelector, size: usize, flags: &Flags, out: &mut Output) -> Result {
-    let agent = connect(flags).await?;
+pub(super) async fn run(options: &Options<'_>, size: usize, out: &mut Output) -> Result {
+    let agent = connect(options.flags).await?;
     require_calls(&agent).await?;
     let local = node_name(&agent).await?.to_string();
-    let members = selector.targets(&agent, "no agent was restarted").await?;
-    if flags.is_on("dry-run") {
+    let members = options.selector.targets(&agent, "no agent was restarted").await?;
+    if options.is_dry_run {
         preview(&members, &local, size).print("restart", out);
         return Ok(());
     }
 
     let names = names_of(&members);
-    let mut report = Report::new(names.len(), !selector.nodes.is_empty());
+    let mut report = Report::new(names.len(), !options.selector.nodes.is_empty());
     let mut restarted = RestartedMembers::default();
     for batch in batches(&names, &local, size) {
         if out.error.is_some() {
@@ -37,7 +37,7 @@ pub(super) async fn run(selector: &MemberSelector, size: usize, flags: &Flags, o
         }
 
         if !report.has_failure() {
-            report.late_failure = restarted.check(&agent, flags).await.err();
+            report.late_failure = restarted.check(&agent, options).await.err();
         }
 
         if report.has_failure() {
@@ -45,7 +45,7 @@ pub(super) async fn run(selector: &MemberSelector, size: usize, flags: &Flags, o
                 report.print(name, &Outcome::NotRestarted, Duration::ZERO, out);
             }
         } else {
-            restarted.add_batch(run_batch(&batch, &local, flags, &mut report, out).await);
+            restarted.add_batch(run_batch(&batch, &local, options, &mut report, out).await);
         }
     }
     report.finish(out)
@@ -83,7 +83,7 @@ fn batches(names: &[String], local: &str, size: usize) -> Vec<Vec<String>> {
 async fn run_batch(
     batch: &[String],
     local: &str,
-    flags: &Flags,
+    options: &Options<'_>,
     report: &mut Report,
     out: &mut Output,
 ) -> Vec<NewRun> {
@@ -93,7 +93,7 @@ async fn run_batch(
     let mut running = FuturesUnordered::new();
     for name in batch {
         let member = if name == local { None } else { Some(name.as_str()) };
-        running.push(async move { (name, Restart::new(flags, member, None).run().await) });
+        running.push(async move { (name, Restart::new(options, member, None).run().await) });
     }
 
     let mut runs = Vec::new();

@@ -7,10 +7,10 @@ use serfdom_client::remote::maintenance::{AgentStatus, ErrorKind, MaintenanceErr
 use serfdom_client::remote::wire::{RESTART_TIMEOUT, STATUS_TIMEOUT};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::Options;
 use super::report::{Outcome, progress};
 use crate::commands::connect::dial;
 use crate::commands::maintenance::request;
-use crate::flags::Flags;
 
 /// `systemctl restart` sends SIGALRM, which such an agent does not handle.
 pub(super) const OLD_AGENT_REMEDY: &str =
@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const QUIET_TIME: Duration = Duration::from_secs(1);
 
 pub(super) struct Restart<'a> {
-    flags: &'a Flags,
+    options: &'a Options<'a>,
     /// `None` for the local agent.
     member: Option<&'a str>,
     /// A connection of its own: the agent executes the calls of one connection in turn. `None` after an error.
@@ -37,12 +37,12 @@ pub(super) struct Restart<'a> {
 }
 
 impl<'a> Restart<'a> {
-    pub(super) fn new(flags: &'a Flags, member: Option<&'a str>, agent: Option<Client>) -> Self {
-        Self { flags, member, agent, is_accepted: false, obstacle: "the agent does not respond".to_owned() }
+    pub(super) fn new(options: &'a Options<'a>, member: Option<&'a str>, agent: Option<Client>) -> Self {
+        Self { options, member, agent, is_accepted: false, obstacle: "the agent does not respond".to_owned() }
     }
 
     pub(super) async fn run(mut self) -> Outcome {
-        let limit = self.flags.duration("timeout");
+        let limit = self.options.timeout;
 
         let before = match self.wait_for_status().await {
             Ok(status) => status,
@@ -60,7 +60,7 @@ impl<'a> Restart<'a> {
 
     /// Requests the status until the agent responds, for up to `-timeout`.
     pub(super) async fn wait_for_status(&mut self) -> Result<AgentStatus, MaintenanceError> {
-        let limit = self.flags.duration("timeout");
+        let limit = self.options.timeout;
         if let Ok(result) = timeout(limit.to_std(), self.first_status()).await {
             return result;
         }
@@ -182,7 +182,7 @@ impl<'a> Restart<'a> {
             return Ok(agent);
         }
 
-        match dial(self.flags).await {
+        match dial(self.options.flags).await {
             Ok(Ok(agent)) => Ok(agent),
             Ok(Err(error)) => Err(MaintenanceError::new(
                 ErrorKind::Unanswered,

@@ -60,11 +60,21 @@ pub(crate) const COMMAND: Command = Command {
             "Restart the agents of the web servers, two at a time.",
         ),
     ],
-    run: |flags, out| block_on(run(flags, out)),
+    run: |flags, out| block_on(run(&parse_options(flags)?, out)),
     ..Command::PLAIN
 };
 
-async fn run(flags: &Flags, out: &mut Output) -> Result {
+struct Options<'a> {
+    /// Only for connections to the agent.
+    flags: &'a Flags,
+    selector: MemberSelector,
+    /// `None` restarts only the local agent.
+    batch_size: Option<usize>,
+    timeout: GoDuration,
+    is_dry_run: bool,
+}
+
+fn parse_options(flags: &Flags) -> Result<Options<'_>> {
     // `serf restart web-2` looks as if it restarted that member.
     if !flags.arguments.is_empty() {
         let line = Suggestion::of(&COMMAND, flags).arguments_as(NODE.name, &[]);
@@ -73,40 +83,48 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         )
         .into());
     }
-    if flags.duration("timeout").as_nanos() <= 0 {
+    let timeout = flags.duration("timeout");
+    if timeout.as_nanos() <= 0 {
         return Err(
             "Error: -timeout must be positive; set it to how long an agent may take to be ready".into()
         );
     }
 
     let selector = MemberSelector::of(flags)?;
-    if selector.is_empty() && !flags.is_on("cluster") {
-        if flags.given("at-a-time").is_some() {
-            return Err("Error: -at-a-time needs -cluster".into());
-        }
-        let interrupted = "Interrupted. If the agent already received the request, it will still restart.";
-        return interruptible(restart_local(flags, out), interrupted.into()).await;
+    let is_cluster = flags.is_on("cluster") || !selector.is_empty();
+    if !is_cluster && flags.given("at-a-time").is_some() {
+        return Err("Error: -at-a-time needs -cluster".into());
     }
-
     let Ok(size @ 1..=BATCH_MAX) = usize::try_from(flags.integer("at-a-time")) else {
         return Err(format!("Error: -at-a-time must be between 1 and {BATCH_MAX}").into());
     };
+
+    let batch_size = is_cluster.then_some(size);
+    Ok(Options { flags, selector, batch_size, timeout, is_dry_run: flags.is_on("dry-run") })
+}
+
+async fn run(options: &Options<'_>, out: &mut Output) -> Result {
+    let Some(size) = options.batch_size else {
+        let interrupted = "Interrupted. If the agent already received the request, it will still restart.";
+        return interruptible(restart_local(options, out), interrupted.into()).await;
+    };
+
     let interrupted = "Interrupted. The current batch will still restart, but no other agents will.";
-    let result = interruptible(cluster::run(&selector, size, flags, out), interrupted.into()).await;
+    let result = interruptible(cluster::run(options, size, out), interrupted.into()).await;
     // Standard output has only the records of members.
     result.map_err(Failure::on_stderr)
 }
 
-async fn restart_local(flags: &Flags, out: &mut Output) -> Result {
-    let agent = connect(flags).await?;
-    if flags.is_on("dry-run") {
+async fn restart_local(options: &Options<'_>, out: &mut Output) -> Result {
+    let agent = connect(options.flags).await?;
+    if options.is_dry_run {
         Preview::at_once(vec![node_name(&agent).await?.to_string()]).print("restart", out);
         return Ok(());
     }
     progress("checking the program and the configuration");
 
     let start = Instant::now();
-    let outcome = Restart::new(flags, None, Some(agent)).run().await;
+    let outcome = Restart::new(options, None, Some(agent)).run().await;
     let took = start.elapsed();
 
     if let Outcome::Failed(reason) | Outcome::Skipped(MaintenanceError { message: reason, .. }) = &outcome {

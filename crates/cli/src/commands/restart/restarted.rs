@@ -7,10 +7,10 @@ use serfdom_agent::command_line::CollectTree;
 use serfdom_client::Client;
 use serfdom_client::message::{MembersFilteredRequest, Status};
 
+use super::Options;
 use super::member::Restart;
 use crate::command::Result;
 use crate::commands::members::list;
-use crate::flags::Flags;
 
 /// The run with which the restart of a member has ended.
 pub(super) struct NewRun {
@@ -38,13 +38,13 @@ impl RestartedMembers {
     /// Fails unless all members are alive, and those of the last batch are still ready. The error is not escaped.
     ///
     /// Only the last batch receives a call, so the number of calls stays linear in the number of members.
-    pub(super) async fn check(&self, agent: &Client, flags: &Flags) -> Result {
+    pub(super) async fn check(&self, agent: &Client, options: &Options<'_>) -> Result {
         if self.names.is_empty() {
             return Ok(());
         }
         self.require_alive(agent).await?;
 
-        join_all(self.latest.iter().map(|run| run.require_ready(flags))).await.into_iter().collect()
+        join_all(self.latest.iter().map(|run| run.require_ready(options))).await.into_iter().collect()
     }
 
     async fn require_alive(&self, agent: &Client) -> Result {
@@ -61,9 +61,9 @@ impl RestartedMembers {
 }
 
 impl NewRun {
-    async fn require_ready(&self, flags: &Flags) -> Result {
+    async fn require_ready(&self, options: &Options<'_>) -> Result {
         let name = self.member.as_str();
-        let now = Restart::new(flags, Some(name), None).wait_for_status().await;
+        let now = Restart::new(options, Some(name), None).wait_for_status().await;
         let now = now.map_err(|error| format!("'{name}' no longer responds after its restart: {error}"))?;
 
         // A service manager starts a program again that has crashed.

@@ -21,6 +21,20 @@ const NOT_CHANGED: &str = "Error changing the weight";
 const LISTED_WAIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+struct Options<'a> {
+    /// Only for the connection to the agent.
+    flags: &'a Flags,
+    selector: MemberSelector,
+    is_dry_run: bool,
+    allows_outage: bool,
+}
+
+fn parse_options(flags: &Flags) -> Result<Options<'_>> {
+    let selector = MemberSelector::without_service(flags)?;
+    let (is_dry_run, allows_outage) = (flags.is_on("dry-run"), flags.is_on("allow-outage"));
+    Ok(Options { flags, selector, is_dry_run, allows_outage })
+}
+
 /// What the instances with each tag get.
 enum Assignments<'a> {
     /// The weight of each instance. `None` resets it.
@@ -85,9 +99,12 @@ impl Target {
 
 pub(super) async fn run(arguments: &[&str], flags: &Flags, out: &mut Output) -> Result {
     match *arguments {
-        [id, weight] if !weight.contains('=') => set_by_id(id, parse_weight(weight)?, flags, out).await,
+        [id, weight] if !weight.contains('=') => {
+            set_by_id(id, parse_weight(weight)?, &parse_options(flags)?, out).await
+        }
         [name, ref words @ ..] if !words.is_empty() => {
-            set_by_tags(name, &parse_assignments(words)?, flags, out).await
+            let (assignments, selection) = (parse_assignments(words)?, selection(&[name], flags)?);
+            set_by_tags(name, &selection, &assignments, &parse_options(flags)?, out).await
         }
         _ => Err(Failure::Usage(FORMS.into())),
     }
@@ -135,10 +152,10 @@ async fn selected_nodes(agent: &Client, selector: &MemberSelector) -> Result<Vec
     Ok(names_of(&selector.targets(agent, "no weight was changed").await?))
 }
 
-async fn set_by_id(id: &str, weight: Option<u16>, flags: &Flags, out: &mut Output) -> Result {
-    let selector = MemberSelector::without_service(flags)?;
-    let agent = connect(flags).await?;
-    let mut nodes = selected_nodes(&agent, &selector).await?;
+async fn set_by_id(id: &str, weight: Option<u16>, options: &Options<'_>, out: &mut Output) -> Result {
+    let selector = &options.selector;
+    let agent = connect(options.flags).await?;
+    let mut nodes = selected_nodes(&agent, selector).await?;
     if nodes.is_empty() {
         nodes.push(node_name(&agent).await?.to_string());
     }
@@ -147,7 +164,7 @@ async fn set_by_id(id: &str, weight: Option<u16>, flags: &Flags, out: &mut Outpu
     let targets = nodes.iter().map(|node| Target { node: node.clone(), id: id.to_owned() }).collect();
     let mut step = Step { weight, targets };
 
-    if selector.may_select_several() || flags.is_on("dry-run") {
+    if selector.may_select_several() || options.is_dry_run {
         let mut pool = Pool::request(&agent, &all, &nodes).await?;
         let (found, missing): (Vec<_>, Vec<_>) =
             step.targets.into_iter().partition(|target| pool.selected().any(|it| target.is(it)));
@@ -156,52 +173,57 @@ async fn set_by_id(id: &str, weight: Option<u16>, flags: &Flags, out: &mut Outpu
         }
 
         step.targets = found;
-        if flags.is_on("dry-run") {
-            return preview(&mut pool, &[step], flags, out);
+        if options.is_dry_run {
+            return preview(&mut pool, &[step], options, out);
         }
     }
-    apply(&agent, &all, &[step], flags, out).await
+    apply(&agent, &all, &[step], options, out).await
 }
 
-async fn set_by_tags(name: &str, assignments: &Assignments<'_>, flags: &Flags, out: &mut Output) -> Result {
-    let (selection, selector) = (selection(&[name], flags)?, MemberSelector::without_service(flags)?);
-    let agent = connect(flags).await?;
-    let nodes = selected_nodes(&agent, &selector).await?;
+async fn set_by_tags(
+    name: &str,
+    selection: &Selection,
+    assignments: &Assignments<'_>,
+    options: &Options<'_>,
+    out: &mut Output,
+) -> Result {
+    let agent = connect(options.flags).await?;
+    let nodes = selected_nodes(&agent, &options.selector).await?;
 
-    let mut pool = Pool::request(&agent, &selection, &nodes).await?;
+    let mut pool = Pool::request(&agent, selection, &nodes).await?;
     let steps = assignments.plan(name, &pool)?;
-    if flags.is_on("dry-run") {
-        preview(&mut pool, &steps, flags, out)?;
+    if options.is_dry_run {
+        preview(&mut pool, &steps, options, out)?;
         if steps.iter().all(|step| step.weight.is_some()) {
-            print_shares(assignments, &pool, flags, out);
+            print_shares(assignments, &pool, options, out);
         }
         return Ok(());
     }
 
-    let mut result = apply(&agent, &selection, &steps, flags, out).await;
+    let mut result = apply(&agent, selection, &steps, options, out).await;
     if result.is_ok() && matches!(assignments, Assignments::Percents(_)) {
         steps.iter().for_each(|step| pool.simulate(step));
-        let actual = Pool::request(&agent, &selection, &nodes).await?;
+        let actual = Pool::request(&agent, selection, &nodes).await?;
 
         // The drain of an instance only shows once its weight is above 0.
         if actual.has_drain_beyond(&pool) {
             result = match assignments.plan(name, &actual) {
-                Ok(steps) => apply(&agent, &selection, &steps, flags, out).await,
+                Ok(steps) => apply(&agent, selection, &steps, options, out).await,
                 Err(failure) => Err(failure),
             };
         }
     }
 
     // The shares matter most when only some of the weights were set.
-    if let Ok(pool) = Pool::request(&agent, &selection, &nodes).await {
-        print_shares(assignments, &pool, flags, out);
+    if let Ok(pool) = Pool::request(&agent, selection, &nodes).await {
+        print_shares(assignments, &pool, options, out);
     }
     result
 }
 
-fn print_shares(assignments: &Assignments<'_>, pool: &Pool, flags: &Flags, out: &mut Output) {
+fn print_shares(assignments: &Assignments<'_>, pool: &Pool, options: &Options<'_>, out: &mut Output) {
     // Scripts that set plain weights read one line for each instance.
-    let is_output = matches!(assignments, Assignments::Percents(_)) || flags.is_on("dry-run");
+    let is_output = matches!(assignments, Assignments::Percents(_)) || options.is_dry_run;
     for (text, document) in shares::records(&assignments.tags(), &pool.instances) {
         if is_output {
             out.record(text, &document);
@@ -251,9 +273,9 @@ fn highest_first(weights: &[(&str, Option<u16>)], groups: &[Vec<&InstanceDocumen
 }
 
 /// Prints the steps, and applies them to the pool only.
-fn preview(pool: &mut Pool, steps: &[Step], flags: &Flags, out: &mut Output) -> Result {
+fn preview(pool: &mut Pool, steps: &[Step], options: &Options<'_>, out: &mut Output) -> Result {
     for step @ Step { weight, targets } in steps {
-        if *weight == Some(0) && !flags.is_on("allow-outage") {
+        if *weight == Some(0) && !options.allows_outage {
             require_other_instance(step, &pool.instances)?;
         }
         pool.simulate(step);
@@ -281,7 +303,7 @@ async fn apply(
     agent: &Client,
     selection: &Selection,
     steps: &[Step],
-    flags: &Flags,
+    options: &Options<'_>,
     out: &mut Output,
 ) -> Result {
     let mut failures = Vec::new();
@@ -294,7 +316,7 @@ async fn apply(
                     .into(),
             );
         }
-        if step.weight == Some(0) && !flags.is_on("allow-outage") {
+        if step.weight == Some(0) && !options.allows_outage {
             let what = "Error counting the other instances (-allow-outage skips that)";
             require_other_instance(step, &request(what, services::instances(agent, selection)).await?)?;
         }
