@@ -8,11 +8,12 @@ use serfdom_discovery::tags::has_control_character;
 use serfdom_support::files;
 use serfdom_support::text::logged_name;
 
+use crate::TemplateError::Render;
 use crate::doubts::Doubts;
 use crate::errors::describe;
 use crate::functions::{Ask, Input, context};
 use crate::limits::{LimitedOutput, OUTPUT_MAX, RECURSION_MAX};
-use crate::{filters, probes, trial};
+use crate::{TemplateError, filters, probes, trial};
 
 /// The input of the engine. Without a cluster, only the syntax is checked.
 pub(crate) type Job = (Source, Option<Input>);
@@ -35,15 +36,15 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    pub(crate) fn read(path: &str) -> Result<Self, String> {
-        let file = files::read_text(path.as_ref()).map_err(|error| error.to_string())?;
+    pub(crate) fn read(path: &str) -> Result<Self, TemplateError> {
+        let file = files::read_text(path.as_ref()).map_err(|error| Render(error.to_string()))?;
         // A guessed encoding would change the characters in the result.
         if file.encoding == serfdom::text::Encoding::Windows1252 {
-            return Err(format!("{path} is not UTF-8; save it as UTF-8"));
+            return Err(Render(format!("{path} is not UTF-8; save it as UTF-8")));
         }
         let text = file.text;
         if text.trim().is_empty() {
-            return Err(format!("{path} is empty"));
+            return Err(Render(format!("{path} is empty")));
         }
         Ok(Self { path: path.to_owned(), text, uses_round_trips: false })
     }
@@ -59,9 +60,9 @@ pub(crate) fn render(
     (Source { path, text, .. }, cluster): Job,
     ask: Ask,
     steps: Option<u64>,
-) -> Result<Rendered, String> {
+) -> Result<Rendered, TemplateError> {
     let doubts = Doubts::default();
-    let describe = |error| describe(&path, &error, doubts.describe(&text));
+    let describe = |error| Render(describe(&path, &error, doubts.describe(&text)));
     let mut engine = environment(steps).map_err(describe)?;
     if cluster.as_ref().is_some_and(|input| input.is_trial) {
         engine.set_fuel(Some(trial::STEPS));
@@ -81,7 +82,7 @@ pub(crate) fn render(
             // An error may come from the made-up data, so it only ends the search.
             doubts.retain(trial::holds_in_any_cluster);
         } else if output.is_exceeded {
-            return Err(format!("{path}: the result is larger than {} MiB", OUTPUT_MAX >> 20));
+            return Err(Render(format!("{path}: the result is larger than {} MiB", OUTPUT_MAX >> 20)));
         } else {
             rendered.map_err(describe)?;
         }
@@ -93,7 +94,7 @@ pub(crate) fn render(
         found.into_iter().chain(probed).for_each(|doubt| doubts.add(doubt));
     }
 
-    let result = String::from_utf8(output.bytes).map_err(|error| format!("{path}: {error}"))?;
+    let result = String::from_utf8(output.bytes).map_err(|error| Render(format!("{path}: {error}")))?;
     let names = template.undeclared_variables(false);
     Ok(Rendered {
         text: result,

@@ -17,13 +17,13 @@ use serfdom_support::text::{self, logged_name};
 
 use crate::doubts::{Doubt, Doubts, MEMBER_FIELDS};
 use crate::objects::{Instance, Member, is_on_a_member, placement, round_trip_to};
-use crate::query::{MemberRow, Query, Row, Text};
+use crate::query::{AskError, MemberRow, Query, Row, Text};
 
 /// Most parts of a name that are tried as the name of a service. Each takes a query.
 const NAME_PARTS_MAX: usize = 8;
 
 /// Answers a query, or returns the reason why the template cannot be rendered now.
-pub(crate) type Ask = Box<dyn Fn(&Query) -> Result<Vec<Row>, String> + Send + Sync>;
+pub(crate) type Ask = Box<dyn Fn(&Query) -> Result<Vec<Row>, AskError> + Send + Sync>;
 
 /// What each rendering receives without a query.
 #[derive(Deserialize, Serialize)]
@@ -44,7 +44,7 @@ struct Functions {
     local: String,
     round_trips: RoundTrips,
     is_trial: bool,
-    members: OnceLock<Result<Vec<Arc<Member>>, String>>,
+    members: OnceLock<Result<Vec<Arc<Member>>, AskError>>,
     /// The results of the other queries. `None` for a missing key.
     results: Mutex<VecMap<Query, Option<Value>>>,
 }

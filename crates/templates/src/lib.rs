@@ -165,12 +165,13 @@ impl TemplateSettings {
         if self.timeout.to_std().is_zero() {
             return Err("'timeout' must be greater than 0".into());
         }
-        let parse = |selector: &str| selector.parse().map_err(|error| format!("'needs': {error}"));
-        let needs = self.needs.iter().map(|(selector, &count)| Ok((parse(selector)?, count)));
-        let source = worker::load(&self.from).map_err(TemplateError::Render);
-        let needs = needs.collect::<Result<_, String>>()?;
+
+        let mut needs = Vec::new();
+        for (selector, &count) in &self.needs {
+            needs.push((selector.parse::<Selector>().map_err(|error| format!("'needs': {error}"))?, count));
+        }
         Ok(Template {
-            source,
+            source: worker::load(&self.from),
             needs,
             settings: self,
             leftovers_removed: Arc::new(Once::new()),
@@ -295,7 +296,8 @@ impl Template {
         let needs = self.needs.clone();
         let rendered = unblock(move || {
             for (selector, needed) in needs {
-                let found = snapshot.count(&selector).map_err(TemplateError::Render)?;
+                let found =
+                    snapshot.count(&selector).map_err(|error| TemplateError::Render(error.to_string()))?;
                 if found < needed {
                     return Err(TemplateError::Needs(selector, found, needed));
                 }
@@ -308,7 +310,7 @@ impl Template {
                 locality: snapshot.locality().clone(),
                 is_trial: false,
             };
-            worker::run((source, Some(input)), Some(snapshot)).map_err(TemplateError::Render)
+            worker::run((source, Some(input)), Some(snapshot))
         });
         let rendered = rendered.await.map_err(|panic| TemplateError::Render(panic.to_string()))??;
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use serfdom::StateError;
 use serfdom_discovery::instance::Instance;
 use serfdom_discovery::locality::Locality;
 use serfdom_discovery::names::may_be_derived;
@@ -91,7 +92,37 @@ pub struct Answer {
 }
 
 /// Asks an agent, and blocks until it has answered.
-pub(crate) type Asker = Arc<dyn Fn(Question) -> Result<Answer, String> + Send + Sync>;
+pub(crate) type Asker = Arc<dyn Fn(Question) -> Result<Answer, AskError> + Send + Sync>;
+
+/// Why a question has no answer. Other processes receive only its text.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, thiserror::Error)]
+#[serde(from = "String", into = "String")]
+pub enum AskError {
+    #[error(
+        "unknown keyword argument '{0}': no member has this tag; for a tag of the service, write tag=\"v2\""
+    )]
+    UnknownTag(String),
+    #[error(transparent)]
+    Values(#[from] StateError),
+    /// No template can see this, because it lacks the name of the function.
+    #[error("they were not requested")]
+    Unrequested,
+    /// The reason that the agent, a connection or a pipe has given.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<String> for AskError {
+    fn from(reason: String) -> Self {
+        Self::Unavailable(reason)
+    }
+}
+
+impl From<AskError> for String {
+    fn from(error: AskError) -> Self {
+        error.to_string()
+    }
+}
 
 impl MemberRow {
     pub(crate) fn of(node: &Node) -> Self {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serfdom::proto::serf::Readiness;
 use serfdom::proto::trees::CollectTree;
-use serfdom::{Serf, SharedValue};
+use serfdom::{Serf, SharedValue, StateError};
 use serfdom_discovery::catalog::{AWAITS_SERVICES, Catalog};
 use serfdom_discovery::locality::{Locality, SITE_TAG, ZONE_TAG};
 use serfdom_discovery::node::Node;
@@ -17,7 +17,7 @@ use serfdom_support::confirmation::Unconfirmed;
 
 use crate::outages::Outages;
 use crate::query::{
-    Answer, Asker, Head, InstanceRow, MemberRow, Query, Question, Row, Text, is_named, is_usable,
+    Answer, AskError, Asker, Head, InstanceRow, MemberRow, Query, Question, Row, Text, is_named, is_usable,
 };
 use crate::usage::{Rendering, Usage};
 use crate::view;
@@ -46,7 +46,7 @@ enum Values {
     /// Each key is read when the template uses it.
     Node(Serf),
     /// All values of the node at one time, sorted by key.
-    Listed(Result<Arc<[SharedValue]>, String>),
+    Listed(Result<Arc<[SharedValue]>, StateError>),
     /// The node could read only its data directory, whose values may be outdated.
     Unconfirmed(Unconfirmed),
     Copy(Arc<SharedState>),
@@ -57,8 +57,8 @@ enum Values {
 #[debug("SharedState")]
 pub struct SharedState {
     /// By the name of the member.
-    pub(crate) announcements: Result<BTreeMap<String, Announcement>, String>,
-    pub(crate) values: Result<Arc<Texts>, String>,
+    pub(crate) announcements: Result<BTreeMap<String, Announcement>, AskError>,
+    pub(crate) values: Result<Arc<Texts>, AskError>,
     /// Whether the agent has stopped waiting for its cluster. Only a template without members and services requests it.
     pub(crate) is_possibly_stale: bool,
     pub(crate) locality: Arc<Locality>,
@@ -96,7 +96,7 @@ impl Snapshot {
         let catalog = Catalog::of_nodes(members.local.clone(), nodes, members.awaits_join);
         Self {
             catalog: catalog.with_locality(state.locality.clone()),
-            services_error: state.announcements.as_ref().err().cloned(),
+            services_error: state.announcements.as_ref().err().map(AskError::to_string),
             values: Values::Copy(state),
             rendering: None,
             agent: None,
@@ -183,8 +183,7 @@ impl Snapshot {
     /// Makes all later reads see the values of this moment. The list shares their bytes with the node.
     pub(crate) fn freeze_values(&mut self) {
         if let Values::Node(serf) = &self.values {
-            let listed = serf.values().list("");
-            self.values = Values::Listed(listed.map(Arc::from).map_err(|error| error.to_string()));
+            self.values = Values::Listed(serf.values().list("").map(Arc::from));
         }
     }
 
@@ -216,7 +215,7 @@ impl Snapshot {
     }
 
     /// The number of available members for an item of `needs`. With `service=NAME`, each instance counts.
-    pub(crate) fn count(&self, selector: &Selector) -> Result<usize, String> {
+    pub(crate) fn count(&self, selector: &Selector) -> Result<usize, AskError> {
         if let Some(ask) = &self.agent {
             return Ok(ask(Question::Count(selector.clone()))?.total);
         }
@@ -241,7 +240,7 @@ impl Snapshot {
     }
 
     /// A misspelt keyword would select no instance, and so empty the file.
-    fn check_tag_key(&self, key: &str) -> Result<(), String> {
+    fn check_tag_key(&self, key: &str) -> Result<(), AskError> {
         if key == SITE_TAG || key == ZONE_TAG || self.catalog.nodes().any(|node| node.tags.get(key).is_some())
         {
             return Ok(());
@@ -249,13 +248,11 @@ impl Snapshot {
 
         // The error ends when any member gets the tag.
         self.record(&Query::Members);
-        Err(format!(
-            "unknown keyword argument '{key}': no member has this tag; for a tag of the service, write tag=\"v2\""
-        ))
+        Err(AskError::UnknownTag(key.to_owned()))
     }
 
     /// Passes the rows of an answer to `send` one by one, so that a large cluster is never copied as a whole.
-    pub(crate) fn answer(&self, query: &Query, send: &mut dyn FnMut(Row)) -> Result<(), String> {
+    pub(crate) fn answer(&self, query: &Query, send: &mut dyn FnMut(Row)) -> Result<(), AskError> {
         match &self.agent {
             Some(ask) => read_pages(ask, query, send),
             None => self.visit(query, &mut |row| send(row())),
@@ -263,7 +260,7 @@ impl Snapshot {
     }
 
     /// A row is built only if `send` asks for it, so a page costs little for the rows that it skips.
-    fn visit(&self, query: &Query, send: &mut dyn FnMut(LazyRow<'_>)) -> Result<(), String> {
+    fn visit(&self, query: &Query, send: &mut dyn FnMut(LazyRow<'_>)) -> Result<(), AskError> {
         self.record(query);
 
         match query {
@@ -272,7 +269,7 @@ impl Snapshot {
             }
             Query::Instances { name, tag, member_tags, only_available } => {
                 if let Some(error) = &self.services_error {
-                    return Err(error.clone());
+                    return Err(AskError::Unavailable(error.clone()));
                 }
                 for (key, _) in member_tags {
                     self.check_tag_key(key)?;
@@ -305,34 +302,31 @@ impl Snapshot {
 }
 
 impl Values {
-    fn get(&self, key: &str) -> Result<Option<Text>, String> {
+    fn get(&self, key: &str) -> Result<Option<Text>, AskError> {
         match self {
-            Self::Node(serf) => {
-                let value = serf.values().get(key).map_err(|error| error.to_string())?;
-                Ok(value.as_ref().map(text_of))
-            }
+            Self::Node(serf) => Ok(serf.values().get(key)?.as_ref().map(text_of)),
             Self::Listed(all) => {
-                Ok(from_key(all.as_ref()?, key).first().filter(|it| it.key == key).map(text_of))
+                Ok(from_key(&all.clone()?, key).first().filter(|it| it.key == key).map(text_of))
             }
-            Self::Unconfirmed(wait) => Err(wait.to_string()),
-            Self::Copy(state) => Ok(state.values.as_ref().map_err(String::clone)?.get(key).cloned()),
+            Self::Unconfirmed(wait) => Err(AskError::Unavailable(wait.to_string())),
+            Self::Copy(state) => Ok(state.values.clone()?.get(key).cloned()),
         }
     }
 
-    fn list(&self, prefix: &str) -> Result<Texts, String> {
+    fn list(&self, prefix: &str) -> Result<Texts, AskError> {
         match self {
             Self::Node(serf) => {
-                let values = serf.values().list(prefix).map_err(|error| error.to_string())?;
+                let values = serf.values().list(prefix)?;
                 Ok(values.iter().map(|value| (value.key.clone(), text_of(value))).collect_tree())
             }
             Self::Listed(all) => {
-                let values =
-                    from_key(all.as_ref()?, prefix).iter().take_while(|it| it.key.starts_with(prefix));
+                let all = all.clone()?;
+                let values = from_key(&all, prefix).iter().take_while(|it| it.key.starts_with(prefix));
                 Ok(values.map(|value| (value.key.clone(), text_of(value))).collect_tree())
             }
-            Self::Unconfirmed(wait) => Err(wait.to_string()),
+            Self::Unconfirmed(wait) => Err(AskError::Unavailable(wait.to_string())),
             Self::Copy(state) => {
-                let all = state.values.as_ref().map_err(String::clone)?;
+                let all = state.values.clone()?;
                 let selected = all.iter().filter(|(key, _)| key.starts_with(prefix));
                 Ok(selected.map(|(key, text)| (key.clone(), text.clone())).collect_tree())
             }
@@ -345,7 +339,7 @@ fn from_key<'a>(sorted: &'a [SharedValue], key: &str) -> &'a [SharedValue] {
     &sorted[sorted.partition_point(|value| value.key.as_str() < key)..]
 }
 
-fn read_pages(ask: &Asker, query: &Query, send: &mut dyn FnMut(Row)) -> Result<(), String> {
+fn read_pages(ask: &Asker, query: &Query, send: &mut dyn FnMut(Row)) -> Result<(), AskError> {
     let mut skip = 0;
     loop {
         let Answer { total, rows } = ask(Question::Rows { query: query.clone(), skip })?;
@@ -363,7 +357,7 @@ fn check_services(catalog: &Catalog) -> Result<(), String> {
 }
 
 /// The announcements of all members. Errors of checks are left out, because their changes concern no template.
-pub fn list_announcements(catalog: &Catalog) -> Result<BTreeMap<String, Announcement>, String> {
+pub fn list_announcements(catalog: &Catalog) -> Result<BTreeMap<String, Announcement>, AskError> {
     check_services(catalog)?;
     Ok(catalog.nodes().map(|node| (node.name.clone(), node.announcement().without_errors())).collect_tree())
 }

@@ -16,15 +16,14 @@ use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::query::AskError;
 use crate::{SharedState, Template, Texts};
 
-/// The reason that no template can see, because it lacks the name of the function.
-const UNREQUESTED: &str = "they were not requested";
 /// Time between two requests while the values of the agent are not confirmed.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 operations! {
-    pub ListAnnouncements(()) -> Result<BTreeMap<String, Announcement>, String> = SNAPSHOT_SERVICES;
+    pub ListAnnouncements(()) -> Result<BTreeMap<String, Announcement>, AskError> = SNAPSHOT_SERVICES;
     pub GetLocality(()) -> Arc<Locality> = SNAPSHOT_LOCALITY;
 }
 
@@ -38,7 +37,7 @@ pub struct StateReader {
 
 /// All shared values. They are transferred once, and a watch keeps them up to date.
 struct ValueCopy {
-    latest: watch::Receiver<Result<Arc<Texts>, String>>,
+    latest: watch::Receiver<Result<Arc<Texts>, AskError>>,
     _task: JoinSet<()>,
 }
 
@@ -57,8 +56,8 @@ impl StateReader {
     /// The connection has failed, or a response is malformed.
     pub async fn read(&self, template: &Template) -> Result<SharedState, CallError> {
         let mut state = SharedState {
-            announcements: Err(UNREQUESTED.into()),
-            values: Err(UNREQUESTED.into()),
+            announcements: Err(AskError::Unrequested),
+            values: Err(AskError::Unrequested),
             is_possibly_stale: false,
             locality: Arc::default(),
         };
@@ -87,7 +86,7 @@ impl ValueCopy {
         // A watch also returns the values of an old data directory.
         let mut wait = unconfirmed(client).await?;
 
-        let reason = wait.clone().unwrap_or_else(|| StateError::NotCaughtUp.to_string());
+        let reason = wait.clone().unwrap_or(AskError::Values(StateError::NotCaughtUp));
         let (sender, latest) = watch::channel(Err(reason));
         if wait.is_none() && values.was_caught_up() {
             let changes = values.changed().await?;
@@ -103,14 +102,14 @@ impl ValueCopy {
                 sleep(POLL_INTERVAL).await;
                 wait = match unconfirmed(&client).await {
                     Ok(wait) => wait,
-                    Err(error) => return sender.send_modify(|texts| *texts = Err(error.to_string())),
+                    Err(error) => return sender.send_modify(|texts| *texts = Err(error.to_string().into())),
                 };
             }
 
             loop {
                 match values.changed().await {
                     Ok(changes) => sender.send_modify(|texts| apply(texts, changes)),
-                    Err(error) => return sender.send_modify(|texts| *texts = Err(error.to_string())),
+                    Err(error) => return sender.send_modify(|texts| *texts = Err(error.to_string().into())),
                 }
             }
         });
@@ -128,13 +127,13 @@ async fn locality(client: &Client) -> Result<Arc<Locality>, CallError> {
 }
 
 /// What the agent waits for. `None` if it serves its values, or it is of a version that does not report that.
-async fn unconfirmed(client: &Client) -> Result<Option<String>, CallError> {
+async fn unconfirmed(client: &Client) -> Result<Option<AskError>, CallError> {
     let stats = client.stats().await?;
     let reason = stats.get("serf").and_then(|section| section.get(UNCONFIRMED_KEY));
-    Ok(reason.map(|reason| printable(&reason.to_string())))
+    Ok(reason.map(|reason| AskError::Unavailable(printable(&reason.to_string()))))
 }
 
-fn apply(copy: &mut Result<Arc<Texts>, String>, changes: Vec<Change>) {
+fn apply(copy: &mut Result<Arc<Texts>, AskError>, changes: Vec<Change>) {
     let mut texts = copy.as_deref().map_or_else(|_| BTreeMap::new(), Texts::clone);
     for change in changes {
         match change.value() {
@@ -146,9 +145,11 @@ fn apply(copy: &mut Result<Arc<Texts>, String>, changes: Vec<Change>) {
 }
 
 /// An agent without calls is an error of the template, not of the connection.
-fn or_unsupported<T>(result: Result<Result<T, String>, CallError>) -> Result<Result<T, String>, CallError> {
+fn or_unsupported<T>(
+    result: Result<Result<T, AskError>, CallError>,
+) -> Result<Result<T, AskError>, CallError> {
     match result {
-        Err(error @ CallError::Unsupported) => Ok(Err(error.to_string())),
+        Err(error @ CallError::Unsupported) => Ok(Err(error.to_string().into())),
         result => result,
     }
 }

@@ -10,7 +10,7 @@ use serfdom_support::text::printable;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
-use crate::query::{Answer, Head, Needs, Query, Question, Row};
+use crate::query::{Answer, AskError, Head, Needs, Query, Question, Row};
 use crate::view::Catalog;
 use crate::{Snapshot, Template};
 
@@ -42,9 +42,8 @@ impl Subscriber {
         // Templates render on a thread that may block. A task ends with the runtime, and so frees that thread.
         let (client, runtime) = (self.client.clone(), Handle::current());
         let ask = move |question| {
-            runtime
-                .block_on(runtime.spawn(ask(client.clone(), question)))
-                .map_err(|error| error.to_string())?
+            let task = runtime.spawn(ask(client.clone(), question));
+            runtime.block_on(task).unwrap_or_else(|error| Err(error.to_string().into()))
         };
         let (catalog, snapshot) = Snapshot::of_agent(head, Arc::new(ask));
         Ok((catalog, members, snapshot))
@@ -70,15 +69,15 @@ pub async fn silence(client: &Client, pause: Duration) {
 }
 
 /// A long list takes many responses, so only a silent agent ends the wait.
-async fn ask(client: Client, question: Question) -> Result<Answer, String> {
+async fn ask(client: Client, question: Question) -> Result<Answer, AskError> {
     tokio::select! {
         answer = exchange(&client, &question) => answer.map_err(|error| printable(&error.to_string()))?,
-        () = silence(&client, TIMEOUT / 10) => Err(format!("the agent has not responded in {TIMEOUT:?}")),
+        () = silence(&client, TIMEOUT / 10) => Err(format!("the agent has not responded in {TIMEOUT:?}").into()),
     }
 }
 
-async fn exchange(client: &Client, question: &Question) -> Result<Result<Answer, String>, CallError> {
-    let mut answer: Result<Answer, String> = call(client, name::TEMPLATES_ASK, question).await?;
+async fn exchange(client: &Client, question: &Question) -> Result<Result<Answer, AskError>, CallError> {
+    let mut answer: Result<Answer, AskError> = call(client, name::TEMPLATES_ASK, question).await?;
     if let (Ok(answer), Question::Rows { query: Query::Values { prefix }, .. }) = (&mut answer, question) {
         for value in values::list(client, prefix).await? {
             answer.rows.push(Row::Value(value.key, str::from_utf8(&value.bytes).ok().map(Arc::from)));

@@ -14,9 +14,10 @@ use serde::{Deserialize, Serialize};
 use serfdom_support::platform::process::{limit_this_process, this_program};
 use serfdom_support::text::os_error;
 
+use crate::TemplateError::{self, Render};
 use crate::engine::{Job, Rendered, Source, render};
 use crate::limits::{CPU_MAX, MEMORY_MAX, STEPS_MAX};
-use crate::query::{Query, Row};
+use crate::query::{AskError, Query, Row};
 use crate::snapshot::Snapshot;
 
 /// The argument that makes the program a worker.
@@ -35,7 +36,7 @@ enum FromWorker {
 #[derive(Deserialize, Serialize)]
 enum Answer {
     Row(Row),
-    End(Result<(), String>),
+    End(Result<(), AskError>),
 }
 
 /// Makes templates run in child processes of this program. Call it first in `main`: in such a child process, it
@@ -52,11 +53,11 @@ fn serve() -> io::Result<()> {
     limit_this_process(CPU_MAX, MEMORY_MAX << 20);
     let job: Job = receive(&mut io::stdin().lock())?;
 
-    let ask = |query: &Query| ask_parent(query).unwrap_or_else(|error| Err(error.to_string()));
-    tell_parent(&FromWorker::Done(render(job, Box::new(ask), None)))
+    let ask = |query: &Query| ask_parent(query).unwrap_or_else(|error| Err(error.to_string().into()));
+    tell_parent(&FromWorker::Done(render(job, Box::new(ask), None).map_err(|error| error.to_string())))
 }
 
-fn ask_parent(query: &Query) -> io::Result<Result<Vec<Row>, String>> {
+fn ask_parent(query: &Query) -> io::Result<Result<Vec<Row>, AskError>> {
     tell_parent(&FromWorker::Query(query.clone()))?;
 
     let mut input = io::stdin().lock();
@@ -76,14 +77,14 @@ fn tell_parent(message: &FromWorker) -> io::Result<()> {
 }
 
 /// Reads a template, and checks its syntax.
-pub(crate) fn load(path: &str) -> Result<Source, String> {
+pub(crate) fn load(path: &str) -> Result<Source, TemplateError> {
     let mut source = Source::read(path)?;
     source.uses_round_trips = run((source.clone(), None), None)?.uses_round_trips;
     Ok(source)
 }
 
 /// Runs a job, and blocks until it has ended. A job without an input needs no snapshot.
-pub(crate) fn run(job: Job, snapshot: Option<Snapshot>) -> Result<Rendered, String> {
+pub(crate) fn run(job: Job, snapshot: Option<Snapshot>) -> Result<Rendered, TemplateError> {
     if !IS_ENABLED.load(Relaxed) {
         let ask = move |query: &Query| {
             let mut rows = Vec::new();
@@ -94,27 +95,22 @@ pub(crate) fn run(job: Job, snapshot: Option<Snapshot>) -> Result<Rendered, Stri
     }
 
     let path = &job.0.path;
-    let start_error = |error| format!("{path}: cannot start a process: {}", os_error(&error));
+    let start_error = |error| Render(format!("{path}: cannot start a process: {}", os_error(&error)));
     let mut command = this_program().map_err(start_error)?;
     command.arg(ARGUMENT).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = command.spawn().map_err(start_error)?;
 
     let pipes = child.stdin.take().zip(child.stdout.take());
     let result = pipes.and_then(|(input, output)| {
-        exchange(
-            &job,
-            snapshot.as_ref(),
-            BufWriter::with_capacity(BUFFER_SIZE, input),
-            BufReader::new(output),
-        )
-        .ok()
+        let input = BufWriter::with_capacity(BUFFER_SIZE, input);
+        exchange(&job, snapshot.as_ref(), input, BufReader::new(output)).ok()
     });
     // Each failure shows as incomplete output. The exit status may be gone if the agent is process 1.
     let _ = child.wait();
 
     result.unwrap_or_else(|| {
         let limits = format!("{CPU_MAX} s of CPU time or {MEMORY_MAX} MiB of memory");
-        Err(format!("{path}: the template has crashed, or needs more than {limits}; simplify it"))
+        Err(Render(format!("{path}: the template has crashed, or needs more than {limits}; simplify it")))
     })
 }
 
@@ -123,14 +119,14 @@ fn exchange(
     snapshot: Option<&Snapshot>,
     mut to_worker: impl Write,
     mut from_worker: impl BufRead,
-) -> io::Result<Result<Rendered, String>> {
+) -> io::Result<Result<Rendered, TemplateError>> {
     send(&mut to_worker, job)?;
 
     loop {
         to_worker.flush()?;
         let query = match receive(&mut from_worker)? {
             FromWorker::Query(query) => query,
-            FromWorker::Done(result) => return Ok(result),
+            FromWorker::Done(result) => return Ok(result.map_err(Render)),
         };
 
         // A broken pipe also fails the end of the answer.
@@ -139,8 +135,8 @@ fn exchange(
     }
 }
 
-fn answer(snapshot: Option<&Snapshot>, query: &Query, send: &mut dyn FnMut(Row)) -> Result<(), String> {
-    snapshot.ok_or("a check of the syntax has no cluster")?.answer(query, send)
+fn answer(snapshot: Option<&Snapshot>, query: &Query, send: &mut dyn FnMut(Row)) -> Result<(), AskError> {
+    snapshot.ok_or(AskError::Unrequested)?.answer(query, send)
 }
 
 fn send(output: &mut impl Write, message: &impl Serialize) -> io::Result<()> {

@@ -139,8 +139,8 @@ async fn missing_or_unprintable_data_fails_the_rendering() {
 async fn state_that_has_not_arrived_fails_only_the_templates_that_use_it() {
     let state = SharedState {
         is_possibly_stale: false,
-        announcements: Err("no services yet".into()),
-        values: Err("no values yet".into()),
+        announcements: Err("no services yet".to_owned().into()),
+        values: Err("no values yet".to_owned().into()),
         locality: Arc::default(),
     };
     let shop = Shop { state, ..Shop::new() };
