@@ -1,6 +1,7 @@
 //! What the process of an agent passes to the next one: a line of JSON, the agent's state as another, and the resumption
 //! of its node. The next one may be another release, so a release only adds fields, with defaults.
 
+use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
@@ -102,28 +103,26 @@ impl Received {
     pub(super) fn take() -> Self {
         let inheritance = Inheritance { sockets: KeptSockets::keeping([]), ..Inheritance::default() };
         let mut received = Self { header: None, inheritance, problem: None };
-        received.problem = match restart::receive() {
-            Ok(parcel) => parcel.and_then(|parcel| received.unpack(parcel).err()),
-            Err(error) => Some(error.to_string()),
-        };
+        received.problem = received.unpack().err().map(|error| error.to_string());
         received
     }
 
-    fn unpack(&mut self, parcel: Parcel) -> Result<(), String> {
+    fn unpack(&mut self) -> io::Result<()> {
+        let Some(parcel) = restart::receive()? else { return Ok(()) };
         let mut lines = parcel.bytes.splitn(3, |byte| *byte == b'\n');
         let mut next = || lines.next().unwrap_or_default();
 
-        let header = self.header.insert(serde_json::from_slice(next()).map_err(|error| error.to_string())?);
+        let header = self.header.insert(serde_json::from_slice(next())?);
         self.inheritance.failure = header.failure.take();
         if header.time.is_none_or(|time| time.elapsed().unwrap_or_else(|early| early.duration()) > AGE_MAX) {
-            return Err(format!("it is older than {AGE_MAX:?}"));
+            return Err(io::Error::other(format!("it is older than {AGE_MAX:?}")));
         }
         self.inheritance.sockets = KeptSockets::keeping(header.sockets.iter().cloned().zip(parcel.sockets));
         if header.format != FORMAT {
-            return Err(format!("it has the format {}", header.format));
+            return Err(io::Error::other(format!("it has the format {}", header.format)));
         }
 
-        let mut handover: Handover = serde_json::from_slice(next()).map_err(|error| error.to_string())?;
+        let mut handover: Handover = serde_json::from_slice(next())?;
         handover.resumption = next().to_vec().into();
         self.inheritance.handover = Some(handover);
         Ok(())

@@ -157,7 +157,7 @@ impl Place {
         {
             return Err(Objection::Broken(format!("another agent uses {}", directory.display())));
         }
-        self.check_addresses(next).map_err(Objection::Broken)
+        self.check_addresses(next)
     }
 
     /// Whether the next agent can read what the peers send. They use the first of the running `keys`.
@@ -171,9 +171,9 @@ impl Place {
     }
 
     /// Binds each new address once.
-    fn check_addresses(&self, next: &Self) -> Result<(), String> {
+    fn check_addresses(&self, next: &Self) -> Result<(), Objection> {
         let error = |address: &dyn std::fmt::Display, error: io::Error| {
-            format!("cannot listen at {address}: {}", os_error(&error))
+            Objection::Broken(format!("cannot listen at {address}: {}", os_error(&error)))
         };
         // This agent frees its own ports in time.
         let free = |address: SocketAddr| {
@@ -205,17 +205,17 @@ pub fn restart_report(sources: &Sources) -> Option<String> {
 
     let mut loaded = config::load(sources, HostNames::Resolve);
     check_data_dir(&mut loaded);
-    let error = loaded.error_message().or_else(|| check_machine(&loaded.config).err());
+    let error = loaded.error_message().or_else(|| Some(check_machine(&loaded.config).err()?.to_string()));
     let report =
         Report { version: env!("CARGO_PKG_VERSION").into(), error, place: Place::of(&loaded.config) };
     Some(format!("{MARK}{}", serde_json::to_string(&report).ok()?))
 }
 
 /// Tries what the start needs beyond a valid configuration.
-fn check_machine(config: &Config) -> Result<(), String> {
+fn check_machine(config: &Config) -> Result<(), Objection> {
     if config.settings.enable_syslog {
         Syslog::connect(&config.settings.syslog_facility, &syslog::SOCKETS)
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| Objection::Broken(error.to_string()))?;
     }
 
     let Some(directory) = config.node.data_dir.as_ref().filter(|directory| directory.is_dir()) else {
@@ -225,11 +225,8 @@ fn check_machine(config: &Config) -> Result<(), String> {
     let written = serfdom::files::overwrite(&path, &vec![1; ROOM]);
     let _ = fs::remove_file(&path);
     written.map_err(|error| {
-        format!(
-            "cannot write to {}: {}; free space there, or repair the disk",
-            directory.display(),
-            os_error(&error)
-        )
+        let (shown, cause) = (directory.display(), os_error(&error));
+        Objection::Broken(format!("cannot write to {shown}: {cause}; free space there, or repair the disk"))
     })
 }
 
