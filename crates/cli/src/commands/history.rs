@@ -1,6 +1,6 @@
 //! `serf history`: lists the latest changes of members, services, checks and drains, and actions such as deploys.
 
-use chrono::DateTime;
+use chrono::{DateTime, Utc};
 use serfdom_agent::command_line::CollectTree;
 use serfdom_agent::members::HistoryDocument;
 use serfdom_client::message::{HistoryEntry, HistoryResponse, MemberState};
@@ -23,6 +23,7 @@ pub(crate) const COMMAND: Command = Command {
     flags: &[
         FORMAT,
         Flag::text("service", "NAME").help("Only show changes to the service with this name or ID."),
+        Flag::duration("since").help("Only show entries that are at most this old, by this machine's clock."),
     ],
     has_trailing_flags: true,
     document: r#"{
@@ -53,6 +54,7 @@ pub(crate) const COMMAND: Command = Command {
         ("serf history", "See what changed across the cluster."),
         ("serf history web-2", "Find out when a member went out of rotation, and why."),
         ("serf history -service=web", "Find out when a service's instances failed, and why."),
+        ("serf history -since=30m", "See what changed in the last half hour."),
     ],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
@@ -66,6 +68,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         return Err(Failure::Usage("Name at most one member.".into()));
     }
     let node = flags.arguments.first();
+    let since = input::since(flags)?;
 
     let agent = connect_to_read(flags).await?;
     let Ok(response) = timeout(TIMEOUT, agent.history(node.cloned())).await else {
@@ -75,6 +78,10 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
     if let Some(service) = flags.given_text("service") {
         select_service(&mut history, &service);
+    }
+    // Older agents cannot filter by time.
+    if let Some(since) = since {
+        history.entries.retain(|entry| age(entry).is_none_or(|age| age <= since));
     }
     let text = text(&history, node.is_some(), out);
     if out.is_json || !text.is_empty() {
@@ -96,6 +103,12 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         ));
     }
     Ok(())
+}
+
+/// `None` if the time of the entry is malformed, or in the future.
+fn age(entry: &HistoryEntry) -> Option<Duration> {
+    let time = DateTime::parse_from_rfc3339(&entry.time.to_string()).ok()?;
+    Utc::now().signed_duration_since(time).to_std().ok()
 }
 
 /// Keeps the entries of the service with this name or ID. A note explains an empty result.

@@ -1,4 +1,4 @@
-//! Input that several commands take: tags, payloads and secrets.
+//! Input that several commands take: tags, durations, payloads and secrets.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -18,6 +18,15 @@ const SECRET_MAX: u64 = 16 * 1024;
 pub(super) fn parse_tags(texts: Vec<String>) -> Result<BTreeMap<String, String>> {
     let tags = serfdom_agent::config::tags::parse_all(texts);
     tags.inspect_err(|_| note("a tag has the form KEY=VALUE.")).map_err(failed("Error"))
+}
+
+/// The value of `-since`, if it is given.
+pub(super) fn since(flags: &Flags) -> Result<Option<Duration>> {
+    let since = flags.given("since").map(|_| flags.duration("since").to_std());
+    if since == Some(Duration::ZERO) {
+        return Err(Failure::Usage("-since needs a positive duration, such as 10m.".into()));
+    }
+    Ok(since)
 }
 
 /// The arguments `NAME [PAYLOAD]` of an event or a query. `missing` is the error if there is no name.

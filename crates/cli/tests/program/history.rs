@@ -1,7 +1,7 @@
 //! `serf history` and `/v1/history`.
 
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
@@ -146,6 +146,29 @@ fn changes_of_a_service_are_listed_by_all_members_and_its_failure_by_none() {
     assert!(a.cli("services", &register).status.success());
     wait_change(&a, "a", "service-registered");
     assert_eq!(entries(&a, "b").last().expect("an entry")["change"], "failed");
+}
+
+#[test]
+fn since_leaves_out_older_entries() {
+    let mut a = Agent::new(Program::Ours, "a", &[]);
+    a.environment.push(("TZ", "TEST-5:30".into()));
+    a.start(&[]);
+    wait_change(&a, "a", "joined");
+    sleep(Duration::from_secs(4));
+
+    let start = Instant::now();
+    assert!(a.cli("drain", &["on"]).status.success());
+    wait_change(&a, "a", "drained");
+
+    // The margin is for the start of the command.
+    let since = format!("-since={}ms", start.elapsed().as_millis() + 3000);
+    let recent = run(&a, "history", &[&since]);
+    assert!(recent.contains("drained") && !recent.contains("joined"), "{recent}");
+    assert!(run(&a, "history", &["-since=1h"]).contains("joined"));
+    for flag in ["-since=0s", "-since=-1h"] {
+        let text = run(&a, "history", &[flag]);
+        assert!(text.starts_with("-since needs a positive duration") && text.ends_with("(1)"), "{text}");
+    }
 }
 
 #[test]

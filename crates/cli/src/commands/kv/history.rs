@@ -10,6 +10,7 @@ use serfdom_client::remote::values::{self, ValueHistory, Version};
 use super::bulk::{check_copies, confirmed_status, print_keys, wait_for_copies, with_progress};
 use super::read::{row, time_and_writer};
 use super::{COMMAND, argument, call_failed, connect_for_change, copies, selected_prefix, valid_key};
+use crate::commands::input::since;
 use crate::commands::{Failure, Result, connect_to_read, counted, info};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control};
@@ -162,18 +163,6 @@ async fn revert_prefix(flags: &Flags, prefix: &str, out: &mut Output) -> Result 
     let keys = counted(reverted.count as u64, "key");
     out.report(format!("{verb} {keys}, deleted {when} {}", escape_control(time)), &document);
     Ok(())
-}
-
-fn since(flags: &Flags) -> Result<Option<Duration>> {
-    if flags.given("since").is_none() {
-        return Ok(None);
-    }
-
-    let since = flags.duration("since").to_std();
-    if since.is_zero() {
-        return Err(Failure::Usage("-since needs a positive duration, such as 10m.".into()));
-    }
-    Ok(Some(since))
 }
 
 fn nothing_to_restore(prefix: &str, since: Option<Duration>) -> Failure {
