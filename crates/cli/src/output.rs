@@ -107,6 +107,13 @@ pub(crate) fn note(text: &str) {
     }
 }
 
+/// Prints what the command waits for, if standard error is a terminal.
+pub(crate) fn progress(text: &str) {
+    if io::stderr().is_terminal() {
+        error_line(&escape_control(text));
+    }
+}
+
 /// Warns on standard error if standard output is a world-readable file. Call it after you print a secret. `remedy`
 /// is a whole sentence.
 pub(crate) fn warn_if_stdout_is_readable(remedy: &str) {

@@ -105,11 +105,15 @@ fn check(status: &Status, names: &str, role: &str) -> Result {
 /// Whether two patterns match a common name, in any case of letters.
 fn overlap(a: &str, b: &str) -> bool {
     let [a, b] = [a, b].map(str::to_lowercase);
-    let covers = |outer: &str, inner: &str| match inner.strip_suffix('*') {
+    covers(&a, &b) || covers(&b, &a)
+}
+
+/// Whether the pattern `outer` matches every name that `inner` matches.
+pub(super) fn covers(outer: &str, inner: &str) -> bool {
+    match inner.strip_suffix('*') {
         Some(prefix) => covers_prefix(outer, prefix.as_bytes()),
         None => covers_name(outer, inner.as_bytes()),
-    };
-    covers(&a, &b) || covers(&b, &a)
+    }
 }
 
 #[cfg(test)]

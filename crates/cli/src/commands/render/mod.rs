@@ -164,7 +164,8 @@ async fn keep_up_to_date(
             }
             template => group = [template?],
         }
-        agent.resubscribe(flags, &group[0]).await;
+        // A new template may use other data, so it needs a new connection. `watch` reports errors.
+        let _ = agent.reconnect(flags, &group[0]).await;
     }
 }
 

@@ -1,6 +1,5 @@
 //! The cluster of an agent, as a template sees it. It subscribes to what the template uses, and polls only older agents.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serfdom_agent::catalog::{Catalog, Outages, RoundTrips};
@@ -155,11 +154,6 @@ impl RemoteAgent {
         }
     }
 
-    /// A new template needs a new connection, because it may use other data. [`Self::watch`] reports errors.
-    pub(super) async fn resubscribe(&self, flags: &Flags, template: &Template) {
-        let _ = self.reconnect(flags, template).await;
-    }
-
     async fn follow(&self, connection: &Connection, changed: &watch::Sender<()>) {
         let mut known = None;
         while let Ok(count) = connection.subscriber.changed().await {
@@ -198,7 +192,7 @@ impl RemoteAgent {
         }
     }
 
-    async fn reconnect(&self, flags: &Flags, template: &Template) -> Result {
+    pub(super) async fn reconnect(&self, flags: &Flags, template: &Template) -> Result {
         self.0.send_modify(|latest| latest.is_lost = true);
         let (connection, data) = Connection::open(reconnect(flags).await?, template).await?;
         self.0.send_modify(|latest| {

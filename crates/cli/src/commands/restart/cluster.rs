@@ -10,13 +10,13 @@ use serfdom_client::remote::wire::STATUS_TIMEOUT;
 
 use super::Options;
 use super::member::{OLD_AGENT_REMEDY, Restart};
-use super::report::{NAMES_SHOWN, Outcome, Report, progress};
+use super::report::{NAMES_SHOWN, Outcome, Report};
 use super::restarted::{NewRun, RestartedMembers};
 use crate::command::Result;
 use crate::commands::connect::{connect, node_name};
 use crate::commands::maintenance::request;
 use crate::commands::{Preview, first_of, names_of};
-use crate::output::{Output, escape_control};
+use crate::output::{Output, escape_control, progress};
 
 pub(super) async fn run(options: &Options<'_>, size: usize, out: &mut Output) -> Result {
     let agent = connect(options.flags).await?;

@@ -8,9 +8,10 @@ use serfdom_client::remote::wire::{RESTART_TIMEOUT, STATUS_TIMEOUT};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Options;
-use super::report::{Outcome, progress};
+use super::report::Outcome;
 use crate::commands::connect::dial;
 use crate::commands::maintenance::request;
+use crate::output::progress;
 
 /// `systemctl restart` sends SIGALRM, which such an agent does not handle.
 pub(super) const OLD_AGENT_REMEDY: &str =

@@ -8,8 +8,9 @@ mod restarted;
 use serfdom_client::remote::maintenance::MaintenanceError;
 
 use self::member::Restart;
-use self::report::{Outcome, progress};
+use self::report::Outcome;
 use super::*;
+use crate::output::progress;
 
 /// Maximum size of a batch. Each of its members takes one connection to the agent.
 const BATCH_MAX: usize = 64;

@@ -1,6 +1,5 @@
 //! The result of a restart, and the output of `-cluster`: one record for each member.
 
-use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -9,7 +8,7 @@ use serfdom_client::remote::maintenance::{ErrorKind, MaintenanceError};
 use crate::command::{Failure, Result};
 use crate::commands::first_of;
 use crate::commands::info::warn;
-use crate::output::{Output, error_line, escape_control};
+use crate::output::{Output, escape_control};
 
 /// The number of names in a line of progress, a warning or an error.
 pub(super) const NAMES_SHOWN: usize = 5;
@@ -191,12 +190,5 @@ impl Report {
             return Err("Error: a member that you named with -node was skipped".into());
         }
         Ok(())
-    }
-}
-
-/// Prints what the command waits for, if standard error is a terminal.
-pub(super) fn progress(text: &str) {
-    if io::stderr().is_terminal() {
-        error_line(&escape_control(text));
     }
 }

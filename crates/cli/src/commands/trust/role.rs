@@ -1,7 +1,6 @@
 //! `serf trust role`: creates, changes and deletes a role, also while another admin does.
 
 use serde_json::json;
-use serfdom::proto::serf::trust::{covers_name, covers_prefix};
 use serfdom::trust::{Right, Role};
 use serfdom_client::remote::trust::{Added, Member as Listed, Overview};
 
@@ -9,6 +8,7 @@ use super::{finish, list};
 use crate::commands::admin::{
     Admin, NAMED_MAX, await_members, print_signed, require_force, required_status, warn_of_retained,
 };
+use crate::commands::invite::covers;
 use crate::commands::{Failure, Result, failed, first_of};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control};
@@ -208,11 +208,7 @@ fn lost_rights(status: &Overview, role: &Role) -> Vec<String> {
     let mut lost = Vec::new();
     for (right, patterns) in status.roles.get(role.name()).into_iter().flatten() {
         for old in patterns {
-            let covers = |new: &str| match old.strip_suffix('*') {
-                Some(prefix) => covers_prefix(new, prefix.as_bytes()),
-                None => covers_name(new, old.as_bytes()),
-            };
-            if !role.patterns().any(|(other, new)| other.to_string() == *right && covers(new)) {
+            if !role.patterns().any(|(other, new)| other.to_string() == *right && covers(new, old)) {
                 lost.push(format!("-{right}={}", escape_control(old)));
             }
         }

@@ -24,15 +24,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 struct Options<'a> {
     /// Only for the connection to the agent.
     flags: &'a Flags,
+    /// All instances of the services whose weights may change.
+    selection: Selection,
     selector: MemberSelector,
     is_dry_run: bool,
     allows_outage: bool,
 }
 
-fn parse_options(flags: &Flags) -> Result<Options<'_>> {
+fn parse_options(flags: &Flags, selection: Selection) -> Result<Options<'_>> {
     let selector = MemberSelector::without_service(flags)?;
     let (is_dry_run, allows_outage) = (flags.is_on("dry-run"), flags.is_on("allow-outage"));
-    Ok(Options { flags, selector, is_dry_run, allows_outage })
+    Ok(Options { flags, selection, selector, is_dry_run, allows_outage })
 }
 
 /// What the instances with each tag get.
@@ -100,11 +102,11 @@ impl Target {
 pub(super) async fn run(arguments: &[&str], flags: &Flags, out: &mut Output) -> Result {
     match *arguments {
         [id, weight] if !weight.contains('=') => {
-            set_by_id(id, parse_weight(weight)?, &parse_options(flags)?, out).await
+            set_by_id(id, parse_weight(weight)?, &parse_options(flags, Selection::default())?, out).await
         }
         [name, ref words @ ..] if !words.is_empty() => {
-            let (assignments, selection) = (parse_assignments(words)?, selection(&[name], flags)?);
-            set_by_tags(name, &selection, &assignments, &parse_options(flags)?, out).await
+            let assignments = parse_assignments(words)?;
+            set_by_tags(name, &assignments, &parse_options(flags, selection(&[name], flags)?)?, out).await
         }
         _ => Err(Failure::Usage(FORMS.into())),
     }
@@ -160,12 +162,11 @@ async fn set_by_id(id: &str, weight: Option<u16>, options: &Options<'_>, out: &m
         nodes.push(node_name(&agent).await?.to_string());
     }
 
-    let all = Selection::default();
     let targets = nodes.iter().map(|node| Target { node: node.clone(), id: id.to_owned() }).collect();
     let mut step = Step { weight, targets };
 
     if selector.may_select_several() || options.is_dry_run {
-        let mut pool = Pool::request(&agent, &all, &nodes).await?;
+        let mut pool = Pool::request(&agent, &options.selection, &nodes).await?;
         let (found, missing): (Vec<_>, Vec<_>) =
             step.targets.into_iter().partition(|target| pool.selected().any(|it| target.is(it)));
         if let Some(target) = missing.first().filter(|_| found.is_empty() || !selector.nodes.is_empty()) {
@@ -177,12 +178,11 @@ async fn set_by_id(id: &str, weight: Option<u16>, options: &Options<'_>, out: &m
             return preview(&mut pool, &[step], options, out);
         }
     }
-    apply(&agent, &all, &[step], options, out).await
+    apply(&agent, &[step], options, out).await
 }
 
 async fn set_by_tags(
     name: &str,
-    selection: &Selection,
     assignments: &Assignments<'_>,
     options: &Options<'_>,
     out: &mut Output,
@@ -190,7 +190,7 @@ async fn set_by_tags(
     let agent = connect(options.flags).await?;
     let nodes = selected_nodes(&agent, &options.selector).await?;
 
-    let mut pool = Pool::request(&agent, selection, &nodes).await?;
+    let mut pool = Pool::request(&agent, &options.selection, &nodes).await?;
     let steps = assignments.plan(name, &pool)?;
     if options.is_dry_run {
         preview(&mut pool, &steps, options, out)?;
@@ -200,22 +200,22 @@ async fn set_by_tags(
         return Ok(());
     }
 
-    let mut result = apply(&agent, selection, &steps, options, out).await;
+    let mut result = apply(&agent, &steps, options, out).await;
     if result.is_ok() && matches!(assignments, Assignments::Percents(_)) {
         steps.iter().for_each(|step| pool.simulate(step));
-        let actual = Pool::request(&agent, selection, &nodes).await?;
+        let actual = Pool::request(&agent, &options.selection, &nodes).await?;
 
         // The drain of an instance only shows once its weight is above 0.
         if actual.has_drain_beyond(&pool) {
             result = match assignments.plan(name, &actual) {
-                Ok(steps) => apply(&agent, selection, &steps, options, out).await,
+                Ok(steps) => apply(&agent, &steps, options, out).await,
                 Err(failure) => Err(failure),
             };
         }
     }
 
     // The shares matter most when only some of the weights were set.
-    if let Ok(pool) = Pool::request(&agent, selection, &nodes).await {
+    if let Ok(pool) = Pool::request(&agent, &options.selection, &nodes).await {
         print_shares(assignments, &pool, options, out);
     }
     result
@@ -298,14 +298,8 @@ fn preview(pool: &mut Pool, steps: &[Step], options: &Options<'_>, out: &mut Out
     Ok(())
 }
 
-/// `selection` has all instances of the services that the steps change.
-async fn apply(
-    agent: &Client,
-    selection: &Selection,
-    steps: &[Step],
-    options: &Options<'_>,
-    out: &mut Output,
-) -> Result {
+async fn apply(agent: &Client, steps: &[Step], options: &Options<'_>, out: &mut Output) -> Result {
+    let selection = &options.selection;
     let mut failures = Vec::new();
     for step in steps {
         // The rest could overload the few instances that have their weight. A dead member must not stop a rollback.
