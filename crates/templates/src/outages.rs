@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 use serfdom::proto::trees::CollectTree;
 use serfdom_client::{Pairs, message};
-use serfdom_discovery::outages::{Outage, Rank, withdrawn};
+use serfdom_discovery::outages::{Outage, withdrawn};
 
 /// The unreachable members of a cluster at one time.
 ///
@@ -52,22 +52,10 @@ impl Outages {
     /// half of it: those that have been unreachable longest, and flapping ones last. The members of a lost site do not
     /// count: they all leave, unless the selection has no others.
     pub fn withdrawn<'a>(&self, selection: impl IntoIterator<Item = &'a str>) -> BTreeSet<&'a str> {
-        if self.is_empty() {
+        if self.by_name.is_empty() {
             return BTreeSet::new();
         }
-        withdrawn(selection.into_iter().map(|name| (name, self.rank(name)))).collect_tree()
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.by_name.is_empty()
-    }
-
-    pub(crate) fn get(&self, name: &str) -> Option<&Outage> {
-        self.by_name.get(name)
-    }
-
-    /// `None` for a reachable member.
-    pub(crate) fn rank(&self, name: &str) -> Option<Rank> {
-        self.get(name).map(|outage| outage.rank)
+        let rank = |name: &str| self.by_name.get(name).map(|outage| outage.rank);
+        withdrawn(selection.into_iter().map(|name| (name, rank(name)))).collect_tree()
     }
 }

@@ -88,7 +88,7 @@ impl Snapshot {
         let node = |entry: &Entry| {
             let announcement = state.announcements.as_ref().ok().and_then(|all| all.get(&entry.name));
             let mut node = entry.to_node().with_announcement(announcement.cloned().unwrap_or_default());
-            node.outage = outages.get(&entry.name).cloned().map(Box::new);
+            node.outage = outages.by_name.get(&entry.name).cloned().map(Box::new);
             node
         };
 
