@@ -1,12 +1,18 @@
 //! The least that each route needs from a token, so that a hopeless request is refused before its body is read.
 
 use axum::http::Method;
+use serfdom_config::tokens::Need;
 use serfdom_config::tokens::Need::{AnyPattern, AnyToken, RpcAuth};
 use serfdom_config::tokens::Right::{ReadValue, Service, Value};
-use serfdom_http::rights::{ALL_METHODS, Rule, need_of};
 
 use crate::error::{ApiResult, forbidden};
 use crate::request::Context;
+
+/// The methods of a route, its path, and its need. With [`AnyPattern`], the operation also checks the name in the request.
+type Rule = (&'static str, &'static str, Need<'static>);
+
+/// In place of the methods of a [`Rule`].
+const ALL_METHODS: &str = "*";
 
 const RULES: &[Rule] = &[
     ("GET", "/", AnyToken),
@@ -78,7 +84,11 @@ pub(crate) fn check(cx: &Context, method: &Method, route: &str) -> ApiResult<()>
         return Ok(());
     }
 
-    let need = need_of(RULES, method, route).unwrap_or(RpcAuth);
+    let method = if *method == Method::HEAD { "GET" } else { method.as_str() };
+    let has_method = |methods: &str| methods == ALL_METHODS || methods.split(' ').any(|name| name == method);
+
+    let rule = RULES.iter().find(|(methods, path, _)| *path == route && has_method(methods));
+    let need = rule.map_or(RpcAuth, |(_, _, need)| *need);
     cx.access().require(need).map_err(forbidden)
 }
 

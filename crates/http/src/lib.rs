@@ -26,7 +26,7 @@ mod parameters;
 mod problems;
 mod queries;
 mod rejection;
-pub mod rights;
+mod route_table;
 pub mod routes;
 mod service_discovery;
 mod services;

@@ -5,12 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use axum::Json;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use axum::routing::{get, put};
-use axum::{Json, Router};
 use axum_extra::extract::Query;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -34,25 +33,15 @@ use crate::connection::Context;
 use crate::error::{ApiResult, bad_request, failed};
 use crate::parameters::NoParameters;
 
-pub(crate) fn routes() -> Router {
-    Router::new()
-        .route("/v1/local/services/{id}", put(register_service).delete(deregister_service))
-        .route("/v1/local/services/{id}/pass", put(pass_check))
-        .route("/v1/local/services/{id}/fail", put(fail_check))
-        .route("/v1/local/services/{id}/drain", put(drain_service).delete(undrain_service))
-        .route("/v1/local/drain", put(drain_node).delete(undrain_node))
-        .route("/v1/local/tags", get(local_tags).patch(change_tags))
-}
-
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
-struct ServiceId {
+pub(crate) struct ServiceId {
     /// The ID of a service of this node.
     id: String,
 }
 
 #[derive(Serialize, ToSchema)]
-struct Registration {
+pub(crate) struct Registration {
     /// The ID of the service.
     id: String,
     /// A text for the operator, such as that a restart of the agent undoes the change.
@@ -66,7 +55,7 @@ struct Registration {
 /// with `run`. The status is 409 if the ID belongs to such a file.
 #[utoipa::path(put, path = "/v1/local/services/{id}", params(ServiceId), request_body = ServiceSettings,
     responses((status = 200, description = "The node announces the service.", body = Registration)))]
-async fn register_service(
+pub(crate) async fn register_service(
     cx: Context,
     Path(ServiceId { id }): Path<ServiceId>,
     _: Query<NoParameters>,
@@ -109,7 +98,7 @@ fn with_id(mut settings: ServiceSettings, id: String) -> ApiResult<ServiceSettin
 /// The status is 404 if the ID is unknown, and 409 if it belongs to a configuration file.
 #[utoipa::path(delete, path = "/v1/local/services/{id}", params(ServiceId),
     responses((status = 200, description = "The service is removed.", body = Registration)))]
-async fn deregister_service(
+pub(crate) async fn deregister_service(
     cx: Context,
     Path(ServiceId { id }): Path<ServiceId>,
     _: Query<NoParameters>,
@@ -121,7 +110,7 @@ async fn deregister_service(
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
-struct Report {
+pub(crate) struct Report {
     /// The name of one check with a `ttl`. Default: all such checks of the service.
     check: Option<String>,
     /// The error of a failing check, which all members show. A passing check has none.
@@ -133,7 +122,7 @@ struct Report {
 /// Its check with a `ttl` passes until that time ends. The status is 404 if the service is not registered.
 #[utoipa::path(put, path = "/v1/local/services/{id}/pass", params(ServiceId, Report),
     responses((status = 204, description = "The check passes.")))]
-async fn pass_check(
+pub(crate) async fn pass_check(
     cx: Context,
     Path(ServiceId { id }): Path<ServiceId>,
     Query(Report { check, note: _ }): Query<Report>,
@@ -148,7 +137,7 @@ async fn pass_check(
 /// Its check with a `ttl` fails until the next report. The status is 404 if the service is not registered.
 #[utoipa::path(put, path = "/v1/local/services/{id}/fail", params(ServiceId, Report),
     responses((status = 204, description = "The check fails.")))]
-async fn fail_check(
+pub(crate) async fn fail_check(
     cx: Context,
     Path(ServiceId { id }): Path<ServiceId>,
     Query(Report { check, note }): Query<Report>,
@@ -178,7 +167,7 @@ const DRAIN_METHODS: &str = "PUT begins a drain, and DELETE ends it";
 /// Drain one service
 #[utoipa::path(put, path = "/v1/local/services/{id}/drain", params(ServiceId),
     responses((status = 200, description = "The service is drained.", body = Drain)))]
-async fn drain_service(
+pub(crate) async fn drain_service(
     cx: Context,
     Path(ServiceId { id }): Path<ServiceId>,
     _: Query<NoParameters>,
@@ -191,7 +180,7 @@ async fn drain_service(
 /// End the drain of one service
 #[utoipa::path(delete, path = "/v1/local/services/{id}/drain", params(ServiceId),
     responses((status = 200, description = "The service is not drained, unless its node is.", body = Drain)))]
-async fn undrain_service(
+pub(crate) async fn undrain_service(
     cx: Context,
     Path(ServiceId { id }): Path<ServiceId>,
     _: Query<NoParameters>,
@@ -210,7 +199,7 @@ async fn set_service_drained(cx: &Context, id: String, drained: bool) -> ApiResu
 /// It has the effect of `serf drain on`.
 #[utoipa::path(put, path = "/v1/local/drain",
     responses((status = 200, description = "The node is drained, with all its services.", body = Drain)))]
-async fn drain_node(cx: Context, _: Query<NoParameters>, body: Bytes) -> ApiResult<Json<Drain>> {
+pub(crate) async fn drain_node(cx: Context, _: Query<NoParameters>, body: Bytes) -> ApiResult<Json<Drain>> {
     require_empty(&body, DRAIN_METHODS)?;
     let warning = apply_tags(&cx, Vec::new(), Tags::from([(DRAINED_TAG.into(), DRAINED.into())])).await?;
     Ok(Json(Drain { drained: true, warning }))
@@ -221,7 +210,7 @@ async fn drain_node(cx: Context, _: Query<NoParameters>, body: Bytes) -> ApiResu
 /// It has the effect of `serf drain off`.
 #[utoipa::path(delete, path = "/v1/local/drain",
     responses((status = 200, description = "The node is not drained.", body = Drain)))]
-async fn undrain_node(cx: Context, _: Query<NoParameters>) -> ApiResult<Json<Drain>> {
+pub(crate) async fn undrain_node(cx: Context, _: Query<NoParameters>) -> ApiResult<Json<Drain>> {
     let warning = apply_tags(&cx, vec![DRAINED_TAG.into()], Tags::new()).await?;
     Ok(Json(Drain { drained: false, warning }))
 }
@@ -229,7 +218,7 @@ async fn undrain_node(cx: Context, _: Query<NoParameters>) -> ApiResult<Json<Dra
 /// Read the tags of the node
 #[utoipa::path(get, path = "/v1/local/tags",
     responses((status = 200, description = "The tags as other members see them.", body = BTreeMap<String, String>)))]
-async fn local_tags(cx: Context, _: Query<NoParameters>) -> Json<Tags> {
+pub(crate) async fn local_tags(cx: Context, _: Query<NoParameters>) -> Json<Tags> {
     Json(announced_tags(cx.core()))
 }
 
@@ -238,7 +227,7 @@ async fn local_tags(cx: Context, _: Query<NoParameters>) -> Json<Tags> {
 struct TagChanges(BTreeMap<String, Option<String>>);
 
 #[derive(Serialize, ToSchema)]
-struct ChangedTags {
+pub(crate) struct ChangedTags {
     /// All tags after the change.
     tags: BTreeMap<String, String>,
     /// A text for the operator, such as that a restart of the agent undoes a drain.
@@ -251,7 +240,11 @@ struct ChangedTags {
 /// Tags that the body does not name stay. All tags together are limited to 512 bytes.
 #[utoipa::path(patch, path = "/v1/local/tags", request_body = TagChanges,
     responses((status = 200, description = "The node announces the tags.", body = ChangedTags)))]
-async fn change_tags(cx: Context, _: Query<NoParameters>, body: Bytes) -> ApiResult<Json<ChangedTags>> {
+pub(crate) async fn change_tags(
+    cx: Context,
+    _: Query<NoParameters>,
+    body: Bytes,
+) -> ApiResult<Json<ChangedTags>> {
     let TagChanges(changes) = parse(&body)?;
 
     let mut delete = Vec::new();

@@ -1,10 +1,9 @@
 //! `/v1/members/{name}`: drains any member, sets the weights of its services, and removes it when it is gone.
 
+use axum::Json;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::http::StatusCode;
-use axum::routing::{delete, put};
-use axum::{Json, Router};
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
 use serfdom::{Name, Status};
@@ -20,16 +19,9 @@ use crate::error::{ApiError, ApiResult, bad_request, failed};
 use crate::local::{Drain, require_empty};
 use crate::parameters::{not_empty, switch};
 
-pub(crate) fn routes() -> Router {
-    Router::new()
-        .route("/v1/members/{name}/drain", put(drain_member).delete(undrain_member))
-        .route("/v1/members/{name}/weight", put(set_weight).delete(reset_weight))
-        .route("/v1/members/{name}", delete(remove_member))
-}
-
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
-struct MemberName {
+pub(crate) struct MemberName {
     /// The name of a member.
     name: String,
 }
@@ -37,7 +29,7 @@ struct MemberName {
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
-struct DrainParameters {
+pub(crate) struct DrainParameters {
     /// The ID of one service of the member. Default: the member, with all its services.
     #[serde(deserialize_with = "not_empty")]
     service: Option<String>,
@@ -52,7 +44,7 @@ struct DrainParameters {
 /// and 503 if it is not alive or does not answer.
 #[utoipa::path(put, path = "/v1/members/{name}/drain", params(MemberName, DrainParameters),
     responses((status = 200, description = "The member or its service is drained.", body = Drain)))]
-async fn drain_member(
+pub(crate) async fn drain_member(
     cx: Context,
     Path(MemberName { name }): Path<MemberName>,
     Query(DrainParameters { service, reason }): Query<DrainParameters>,
@@ -67,7 +59,7 @@ async fn drain_member(
 /// The errors are those of `PUT`.
 #[utoipa::path(delete, path = "/v1/members/{name}/drain", params(MemberName, DrainParameters),
     responses((status = 200, description = "The drain has ended.", body = Drain)))]
-async fn undrain_member(
+pub(crate) async fn undrain_member(
     cx: Context,
     Path(MemberName { name }): Path<MemberName>,
     Query(DrainParameters { service, reason }): Query<DrainParameters>,
@@ -90,7 +82,7 @@ async fn apply(cx: &Context, member: &str, drain: MemberDrain) -> ApiResult<Json
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-struct WeightParameters {
+pub(crate) struct WeightParameters {
     /// The ID of one service of the member.
     service: String,
     /// The share of the traffic, relative to the other instances. 0 takes the instance out of rotation.
@@ -101,14 +93,14 @@ struct WeightParameters {
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-struct ResetParameters {
+pub(crate) struct ResetParameters {
     /// The ID of one service of the member.
     service: String,
 }
 
 /// The weight of an instance after a change.
 #[derive(Serialize, ToSchema)]
-struct InstanceWeight {
+pub(crate) struct InstanceWeight {
     /// The weight that the instance has now.
     weight: u16,
     /// Why a restart undoes the change, if it does.
@@ -121,7 +113,7 @@ struct InstanceWeight {
 /// The weight overrides the one in the service's definition until you reset it. The errors are the same as for a drain.
 #[utoipa::path(put, path = "/v1/members/{name}/weight", params(MemberName, WeightParameters),
     responses((status = 200, description = "The instance has the weight.", body = InstanceWeight)))]
-async fn set_weight(
+pub(crate) async fn set_weight(
     cx: Context,
     Path(MemberName { name }): Path<MemberName>,
     Query(WeightParameters { service, weight }): Query<WeightParameters>,
@@ -136,7 +128,7 @@ async fn set_weight(
 /// The instance goes back to the weight in its definition. The errors are the same as for a drain.
 #[utoipa::path(delete, path = "/v1/members/{name}/weight", params(MemberName, ResetParameters),
     responses((status = 200, description = "The instance has its own weight again.", body = InstanceWeight)))]
-async fn reset_weight(
+pub(crate) async fn reset_weight(
     cx: Context,
     Path(MemberName { name }): Path<MemberName>,
     Query(ResetParameters { service }): Query<ResetParameters>,
@@ -159,7 +151,7 @@ async fn apply_weight(cx: &Context, member: String, change: MemberWeight) -> Api
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
-struct RemovalParameters {
+pub(crate) struct RemovalParameters {
     /// Also remove the member from the member list right away. The value may be left out.
     #[serde(deserialize_with = "switch")]
     #[param(value_type = Option<String>, pattern = "^(true|false)?$")]
@@ -172,7 +164,7 @@ struct RemovalParameters {
 /// member is unknown, and 409 if it is alive or still leaving.
 #[utoipa::path(delete, path = "/v1/members/{name}", params(MemberName, RemovalParameters),
     responses((status = 204, description = "The member has left.")))]
-async fn remove_member(
+pub(crate) async fn remove_member(
     cx: Context,
     Path(MemberName { name }): Path<MemberName>,
     Query(RemovalParameters { prune }): Query<RemovalParameters>,

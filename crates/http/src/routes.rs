@@ -1,4 +1,4 @@
-//! The routes of the API, and what all requests have in common.
+//! The router of the API, and what all requests have in common.
 
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,7 +13,7 @@ use axum::http::header::{
 use axum::http::{StatusCode, Version};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{any, get};
 use futures_util::StreamExt;
 use serfdom_agent_core::telemetry::OTHER;
 use serfdom_client::WRONG_TOKENS_MAX;
@@ -25,10 +25,7 @@ use tokio::time::{sleep, timeout};
 use crate::auth::{AuthError, bearer_token, is_proxied};
 use crate::connection::{Client, Context};
 use crate::error::{ApiError, ApiResult, bad_request, error_document};
-use crate::{
-    deprecated, events, history, local, maintenance, members, page, problems, queries, rights,
-    service_discovery, services, status, value_changes, values,
-};
+use crate::{page, route_table};
 
 /// Maximum length of a URL, in bytes. Enough for several long regular expressions.
 pub const URL_MAX: usize = 4 << 10;
@@ -45,34 +42,14 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const OPENAPI: &str = include_str!("openapi.json");
 
 pub fn router() -> Router {
-    Router::new()
-        .route("/v1/members", get(members::members))
-        .route("/v1/events", get(events::stream_events).post(events::fire_event))
-        .route("/v1/queries", post(queries::send_query))
-        .route("/v1/coordinates", get(members::coordinates))
-        .route("/v1/rtt", get(members::rtt))
-        .route("/v1/history", get(history::history))
-        .route("/v1/problems", get(problems::list_problems))
-        .route("/v1/info", get(status::info))
-        .route("/v1/summary", get(status::summary))
-        .route("/v1/services", get(services::list_services))
-        .route("/v1/services/{name}", get(services::list_instances))
-        .route("/v1/service-changes", get(services::stream_service_changes))
-        .route("/v1/kv-changes", get(value_changes::stream_value_changes))
-        .route("/v1/sd/prometheus", get(service_discovery::prometheus::prometheus_targets))
-        .route("/v1/sd/traefik", get(service_discovery::traefik::traefik_services))
-        .route("/v1/render/{name}", get(service_discovery::render))
-        .merge(local::routes())
-        .merge(maintenance::routes())
-        .merge(values::routes())
-        .route("/metrics", get(status::scrape_metrics))
-        .route("/v1/event", post(deprecated::deprecated_event))
-        .route("/v1/query", post(deprecated::deprecated_query))
-        .route("/v1/stats", get(deprecated::deprecated_stats))
-        .route_layer(from_fn(rights::check))
+    // An unset variable in a script must not look like a missing key.
+    let empty_key = async || bad_request("the key is empty; GET /v1/kv lists the keys");
+
+    route_table::routes(true)
+        .route_layer(from_fn(route_table::check_right))
+        .route("/v1/kv/", any(empty_key))
         .route_layer(from_fn(authorize))
-        .route("/healthz", get(status::health))
-        .route("/readyz", get(status::ready))
+        .merge(route_table::routes(false))
         .route("/v1/openapi.json", get(([(CONTENT_TYPE, "application/json")], OPENAPI)))
         .merge(page::routes())
         .layer(from_fn(complete))

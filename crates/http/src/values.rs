@@ -2,13 +2,12 @@
 
 use std::convert::Infallible;
 
+use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::Path;
 use axum::http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
-use axum::routing::{any, get, post};
-use axum::{Json, Router};
 use axum_extra::extract::Query;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -31,22 +30,10 @@ const PIECE_BYTES: usize = 256 << 10;
 
 const NO_CONDITIONS: &str = "shared values have no locks and no conditional writes: the last write wins";
 
-pub(crate) fn routes() -> Router {
-    // An unset variable in a script must not look like a missing key.
-    let empty_key = async || bad_request("the key is empty; GET /v1/kv lists the keys");
-
-    Router::new()
-        .route("/v1/kv/{*key}", get(get_value).put(put_value).delete(delete_value))
-        .route("/v1/kv/", any(empty_key))
-        .route("/v1/kv", get(list_values))
-        .route("/v1/kv-history", get(value_history))
-        .route("/v1/kv-revert", post(revert_value))
-}
-
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
-struct ListParameters {
+pub(crate) struct ListParameters {
     /// The text that the keys begin with. Default: all keys.
     prefix: String,
 }
@@ -54,7 +41,7 @@ struct ListParameters {
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-struct HistoryParameters {
+pub(crate) struct HistoryParameters {
     /// The key.
     #[param(min_length = 1)]
     key: String,
@@ -63,7 +50,7 @@ struct HistoryParameters {
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-struct KeyParameter {
+pub(crate) struct KeyParameter {
     /// The key, if the path has `-` in its place. Browsers and proxies change a path with `//`, `.` or `..`.
     #[param(min_length = 1)]
     #[serde(default, deserialize_with = "not_empty")]
@@ -86,7 +73,7 @@ struct ValueBytes(Vec<u8>);
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-struct WriteParameters {
+pub(crate) struct WriteParameters {
     /// Respond when this many members have the write, the agent included. Default: 1.
     #[param(minimum = 1)]
     #[serde(default, deserialize_with = "not_empty")]
@@ -124,7 +111,7 @@ struct WrittenValue {
 /// cluster.
 #[utoipa::path(get, path = "/v1/kv", params(ListParameters),
     responses((status = 200, description = "The values, sorted by key.", body = SharedValueList)))]
-async fn list_values(cx: Context, Query(parameters): Query<ListParameters>) -> ApiResult {
+pub(crate) async fn list_values(cx: Context, Query(parameters): Query<ListParameters>) -> ApiResult {
     let values = cx.access().run::<ListValues>(parameters.prefix).await.map_err(failed)?;
 
     let pieces = stream::unfold(values.into_iter().enumerate(), async |mut values| {
@@ -164,7 +151,7 @@ fn next_piece(values: &mut impl Iterator<Item = (usize, SharedValue)>) -> Vec<u8
             ("x-serf-time" = String, description = "The date of the write by RFC 3339, in UTC."),
             ("x-serf-writer" = String,
                 description = "The percent-encoded name of the member that has written the value. Absent if it is unknown.")))))]
-async fn get_value(
+pub(crate) async fn get_value(
     cx: Context,
     Path(key): Path<String>,
     Query(parameters): Query<KeyParameter>,
@@ -211,7 +198,7 @@ fn percent_encoded(name: &str) -> String {
 /// key, and 503 until it has caught up with its cluster.
 #[utoipa::path(get, path = "/v1/kv-history", params(HistoryParameters),
     responses((status = 200, description = "The versions that this agent has seen.", body = ValueHistory)))]
-async fn value_history(cx: Context, Query(parameters): Query<HistoryParameters>) -> ApiResult {
+pub(crate) async fn value_history(cx: Context, Query(parameters): Query<HistoryParameters>) -> ApiResult {
     let key = parameters.key;
 
     let versions = cx.access().run::<ListVersions>(KeyRequest { key: key.clone() }).await.map_err(failed)?;
@@ -225,7 +212,7 @@ async fn value_history(cx: Context, Query(parameters): Query<HistoryParameters>)
 /// The version of a key to go back to.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct ValueRevert {
+pub(crate) struct ValueRevert {
     /// The key.
     #[schema(min_length = 1)]
     key: String,
@@ -243,7 +230,11 @@ struct ValueRevert {
 /// agent has no such version, and 409 if `time` or `current_time` does not match.
 #[utoipa::path(post, path = "/v1/kv-revert", request_body = ValueRevert,
     responses((status = 200, description = "The version is the current one again.", body = WrittenValue)))]
-async fn revert_value(cx: Context, _: Query<NoParameters>, Json(revert): Json<ValueRevert>) -> ApiResult {
+pub(crate) async fn revert_value(
+    cx: Context,
+    _: Query<NoParameters>,
+    Json(revert): Json<ValueRevert>,
+) -> ApiResult {
     let ValueRevert { key, version: number, time, current_time } = revert;
     let versions = cx.access().run::<ListVersions>(KeyRequest { key: key.clone() }).await.map_err(failed)?;
 
@@ -276,7 +267,7 @@ async fn revert_value(cx: Context, _: Query<NoParameters>, Json(revert): Json<Va
     params(("key" = String, Path, description = "The key. It may contain slashes."), KeyParameter, WriteParameters),
     request_body(content = Option<ValueBytes>, content_type = "application/octet-stream"),
     responses((status = 200, description = "The agent has the value.", body = WrittenValue)))]
-async fn put_value(
+pub(crate) async fn put_value(
     cx: Context,
     Path(key): Path<String>,
     Query(parameters): Query<WriteParameters>,
@@ -297,7 +288,7 @@ async fn put_value(
         ("copies" = Option<usize>, Query, minimum = 1,
             description = "Respond when this many members have the deletion, the agent included. Default: 1.")),
     responses((status = 200, description = "The key is deleted.", body = WrittenValue)))]
-async fn delete_value(
+pub(crate) async fn delete_value(
     cx: Context,
     Path(key): Path<String>,
     Query(parameters): Query<WriteParameters>,
