@@ -54,7 +54,8 @@ pub(crate) async fn deprecated_query(cx: Context, _: Query<NoParameters>, reques
     let events = steps(query.replies).map(move |step| {
         match step {
             Step::Ack { .. } => acks += 1,
-            Step::Response(_) => responses += 1,
+            Step::Response { .. } => responses += 1,
+            Step::Result(_) => {}
             Step::Done { end } => {
                 return server_sent("done", json!({"end": end, "acks": acks, "responses": responses}));
             }

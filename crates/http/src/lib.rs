@@ -25,6 +25,7 @@ mod page;
 mod parameters;
 mod problems;
 mod queries;
+mod query_results;
 mod rejection;
 mod route_table;
 pub mod routes;

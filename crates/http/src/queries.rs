@@ -1,12 +1,14 @@
 //! `/v1/queries`: sends a query, and responds with a document or an event stream.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::time::Duration;
 
 use axum::Json;
 use axum::http::header::{ACCEPT, HeaderMap};
 use axum::response::{IntoResponse, sse};
 use axum_extra::extract::Query;
+use futures_util::stream::{BoxStream, FuturesUnordered};
 use futures_util::{Stream, StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -21,6 +23,7 @@ use crate::connection::Context;
 use crate::error::{ApiResult, bad_request, failed, try_later, unavailable};
 use crate::events::{decode_payload, event_stream, non_empty, probed, server_sent};
 use crate::parameters::NoParameters;
+use crate::query_results::{HandlerResult, Watch, watch_recipients};
 
 /// Maximum `timeout` of a query, in seconds. HTTP clients and proxies rarely wait longer for a response.
 const QUERY_SECONDS_MAX: f64 = 300.0;
@@ -54,6 +57,9 @@ pub(crate) struct QueryRequest {
     #[serde(default)]
     #[schema(maximum = 255)]
     relay_factor: u8,
+    /// Whether to collect the exit code and the output of the handlers, from the first 256 recipients by name.
+    #[serde(default)]
+    results: bool,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -67,6 +73,9 @@ pub(crate) struct QueryResult {
     /// Names of the members that acknowledged the query.
     acks: Vec<String>,
     responses: Vec<QueryResponse>,
+    /// The results that `results` has asked for. It is absent if no member has reported one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    results: Vec<HandlerResult>,
     /// `complete`: all recipients have responded. `timeout`: the timeout has expired. `shutdown`: the agent has
     /// stopped. `overflow`: the responses exceed 16 MiB; an event stream has no such limit.
     end: &'static str,
@@ -83,8 +92,8 @@ pub(crate) struct QueryResponse {
 /// Send a query
 ///
 /// Returns one document when all recipients have responded, or at the timeout. A client that accepts
-/// `text/event-stream` receives an event for each `ack` and `response`, and a last event `done`. Such a query
-/// ends if the client disconnects. By default, a query is limited to 1024 bytes, encoded with its filters
+/// `text/event-stream` receives an event for each `ack`, `response` and `result`, and a last event `done`. Such a
+/// query ends if the client disconnects. By default, a query is limited to 1024 bytes, encoded with its filters
 /// (`query_size_limit`).
 #[utoipa::path(post, path = "/v1/queries", request_body = QueryRequest, responses((status = 200,
     description = "The result.", content((QueryResult = "application/json"), (String = "text/event-stream")))))]
@@ -104,16 +113,20 @@ pub(crate) async fn send_query(
 /// A query that has been sent.
 pub(crate) struct RunningQuery {
     name: String,
-    pub(crate) replies: QueryResponses,
+    pub(crate) replies: Replies,
     pub(crate) active: ActiveRequest,
 }
 
 impl RunningQuery {
     pub(crate) async fn send(cx: &Context, request: QueryRequest) -> ApiResult<Self> {
         let name = request.name.clone();
-        let sending = cx.access().admit::<SendQuery>(request.into_query()?).map_err(failed)?;
+        let wants_results = request.results;
+        let query = request.into_query()?;
+        let sending = cx.access().admit::<SendQuery>(query.clone()).map_err(failed)?;
         let active = cx.slot.hold(Resource::Query).map_err(try_later)?;
-        let replies = sending.await.map_err(failed)?;
+
+        let watches = if wants_results { watch_recipients(cx, &query).await? } else { Vec::new() };
+        let replies = Replies::new(sending.await.map_err(failed)?, watches);
         Ok(Self { name, replies, active })
     }
 
@@ -160,26 +173,32 @@ impl QueryRequest {
 }
 
 /// Waits for the end of a query, or until the responses exceed [`RESPONSES_SIZE_MAX`].
-async fn collect(name: String, mut replies: QueryResponses) -> QueryResult {
+async fn collect(name: String, mut replies: Replies) -> QueryResult {
     let mut acks = Vec::new();
     let mut responses = Vec::new();
+    let mut results = Vec::new();
     let mut size = 0;
 
     let end = loop {
-        match replies.next().await {
-            Some(QueryReply::Response { from, payload }) => {
-                responses.push(QueryResponse { from: from.to_string(), payload: Payload::of(&payload) });
+        match replies.step().await {
+            Step::Ack { from } => acks.push(from),
+            Step::Response { from, payload } => {
                 size += payload.len();
+                responses.push(QueryResponse { from, payload: Payload::of(&payload) });
             }
-            Some(ack) => acks.push(ack.sender().to_string()),
-            None => break end_reason(&replies),
+            Step::Result(result) => {
+                size += result.output.len();
+                results.push(result);
+            }
+            Step::Done { end } => break end,
         }
         if size > RESPONSES_SIZE_MAX {
             break "overflow";
         }
     };
 
-    QueryResult { name, ltime: replies.ltime(), present: replies.present(), acks, responses, end }
+    let Replies { query, .. } = replies;
+    QueryResult { name, ltime: query.ltime(), present: query.present(), acks, responses, results, end }
 }
 
 pub(crate) fn accepts_event_stream(headers: &HeaderMap) -> bool {
@@ -196,7 +215,8 @@ pub(crate) fn accepts_event_stream(headers: &HeaderMap) -> bool {
 /// An item in the stream of a query.
 pub(crate) enum Step {
     Ack { from: String },
-    Response(QueryResponse),
+    Response { from: String, payload: Vec<u8> },
+    Result(HandlerResult),
     Done { end: &'static str },
 }
 
@@ -204,28 +224,52 @@ impl Step {
     pub(crate) fn event(self) -> sse::Event {
         match self {
             Self::Ack { from } => server_sent("ack", json!({ "from": from })),
-            Self::Response(response) => server_sent("response", response),
+            Self::Response { from, payload } => {
+                server_sent("response", QueryResponse { from, payload: Payload::of(&payload) })
+            }
+            Self::Result(result) => server_sent("result", result),
             Self::Done { end } => server_sent("done", json!({ "end": end })),
         }
     }
 }
 
-/// Each ack and response of a query, and its end.
-pub(crate) fn steps(replies: QueryResponses) -> impl Stream<Item = Step> {
+/// All that arrives for a query.
+pub(crate) struct Replies {
+    query: QueryResponses,
+    results: BoxStream<'static, HandlerResult>,
+}
+
+impl Replies {
+    fn new(query: QueryResponses, watches: Vec<Watch>) -> Self {
+        let deadline = query.deadline();
+        let results: FuturesUnordered<_> = watches.into_iter().map(|watch| watch.result(deadline)).collect();
+        Self { query, results: results.filter_map(ready).boxed() }
+    }
+
+    async fn step(&mut self) -> Step {
+        tokio::select! {
+            biased;
+            Some(reply) = self.query.next() => match reply {
+                QueryReply::Response { from, payload } => Step::Response { from: from.to_string(), payload },
+                ack => Step::Ack { from: ack.sender().to_string() },
+            },
+            Some(result) = self.results.next() => Step::Result(result),
+            else => Step::Done { end: end_reason(&self.query) },
+        }
+    }
+}
+
+/// Each ack, response and result of a query, and its end.
+pub(crate) fn steps(replies: Replies) -> impl Stream<Item = Step> {
     stream::unfold(Some(replies), async |replies| {
         let mut replies = replies?;
-        let step = match replies.next().await {
-            Some(QueryReply::Response { from, payload }) => {
-                Step::Response(QueryResponse { from: from.to_string(), payload: Payload::of(&payload) })
-            }
-            Some(ack) => Step::Ack { from: ack.sender().to_string() },
-            None => return Some((Step::Done { end: end_reason(&replies) }, None)),
-        };
-        Some((step, Some(replies)))
+        let step = replies.step().await;
+        let is_last = matches!(step, Step::Done { .. });
+        Some((step, (!is_last).then_some(replies)))
     })
 }
 
-fn reply_events(replies: QueryResponses) -> impl Stream<Item = sse::Event> {
+fn reply_events(replies: Replies) -> impl Stream<Item = sse::Event> {
     steps(replies).map(Step::event)
 }
 
@@ -311,7 +355,7 @@ mod tests {
         let replies = serf.query(serfdom::Query::new("x")).await.expect("sent");
         let active =
             ConnectionLimit::new(Limits { connections: 1, streams: 1, queries: 1 }).admit(true).slot.begin();
-        let body = event_stream(reply_events(replies), active).into_body();
+        let body = event_stream(reply_events(Replies::new(replies, Vec::new())), active).into_body();
         serf.shutdown().await;
         let text = to_bytes(body, usize::MAX).await.expect("it ends");
         assert_eq!(text, "event: done\ndata: {\"end\":\"shutdown\"}\n\n");

@@ -164,6 +164,26 @@ fn query_responses_come_as_one_document_or_as_a_stream() {
 }
 
 #[test]
+fn query_with_results_has_the_exit_code_and_the_output_of_a_failed_handler() {
+    let handlers = ["query:backup=echo no space; exit 3", "query:slow=sleep 20"];
+    let (_agent, http) =
+        InProcess::with_http("n1", json!({"tags": {"role": "web"}, "event_handlers": handlers}));
+    let failure = json!({"from": "n1", "status": "failed", "reason": "exit status 3", "exit_code": 3,
+        "output": "no space\n", "omitted_bytes": 0});
+
+    // The query lasts until its timeout, because a failed handler does not respond.
+    let body = json!({"name": "backup", "results": true, "timeout": 60});
+    let mut stream = Stream::open(&http, "POST /v1/queries", &body.to_string());
+    assert_eq!(stream.event(), ("result".into(), failure.clone()));
+
+    let body = json!({"name": "backup", "results": true, "timeout": 2, "filter_tags": {"role": "e"}});
+    assert_eq!(post(&http, "/v1/queries", &body).json()["results"], json!([failure]));
+
+    let body = json!({"name": "slow", "results": true, "timeout": 0.1});
+    assert_eq!(post(&http, "/v1/queries", &body).json()["results"][0]["status"], "running");
+}
+
+#[test]
 fn requests_without_the_configured_token_are_rejected() {
     let (agent, http) =
         InProcess::with_http("guarded", json!({"http_addr": "0.0.0.0:0", "rpc_auth": "secret"}));

@@ -123,6 +123,20 @@ interface Payload {
   payload_base64: string;
 }
 
+interface HandlerResult {
+  from: string;
+  status: "ok" | "failed" | "skipped" | "running";
+  reason: string;
+  output: string;
+  omitted_bytes: number;
+}
+
+/** What a node has sent for a query. An ack has neither. */
+interface Reply {
+  response?: string;
+  result?: HandlerResult;
+}
+
 interface ClusterEvent extends Payload {
   name: string;
   source?: string;

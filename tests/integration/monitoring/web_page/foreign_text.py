@@ -44,8 +44,8 @@ def hostile_text_stays_text(page):
     page.activate("Send to all")
 
     for view, selector, text in [
-        ("send", "tbody tr", rf"{ESCAPED} {MARKUP}\u{{202e}}"),
-        ("send", "tbody tr", "lb-1 acknowledged, no response"),
+        ("send", "tbody tr", rf"{ESCAPED} ok {MARKUP}\u{{202e}}"),
+        ("send", "tbody tr", "lb-1 failed the node has no handler"),
         ("", "#agent", ESCAPED),
         ("", ".problems .name", ESCAPED),
         ("", "[data-problem]", MARKUP),

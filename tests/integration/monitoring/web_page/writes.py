@@ -21,7 +21,15 @@ def query_shows_responses_of_matching_members(page):
     page.fill("Only with tags", "role=web")
     page.submit("Timeout (s)", "2.5")
     page.shows(".status", "1 node reached, 1 response.")
-    assert page.texts("tbody tr") == ["web-1 hello"]
+    assert page.texts("tbody tr") == ["web-1 ok hello"]
+
+
+def query_shows_exit_code_and_output_of_a_failed_handler(page):
+    page.open(PageAgent("db-1", event_handlers=["query:backup=echo '<b>no space'; exit 3"]), "send")
+    page.fill("Query name", "backup")
+    page.submit("Timeout (s)", "2.5")
+    page.shows("tbody tr", "db-1 failed exit status 3 <b>no space")
+    page.shows(".status[data-state=failed]", "failed on 1 node")
 
 
 def event_is_fired_or_error_is_shown(page):
@@ -171,6 +179,7 @@ def one_service_is_drained_with_a_reason_and_returns(page):
     page.shows("tbody tr", "web-a healthy")
 
 
-TESTS = [query_shows_responses_of_matching_members, event_is_fired_or_error_is_shown, events_are_bounded_and_can_be_paused,
+TESTS = [query_shows_responses_of_matching_members, query_shows_exit_code_and_output_of_a_failed_handler,
+         event_is_fired_or_error_is_shown, events_are_bounded_and_can_be_paused,
          values_are_browsed_and_followed, values_are_created_edited_and_deleted,
          other_member_is_drained_with_a_reason_and_returns, one_service_is_drained_with_a_reason_and_returns]

@@ -6,7 +6,7 @@ import { h } from "../dom.js";
 import { Form } from "../forms.js";
 import * as parts from "../parts.js";
 import { changed, store } from "../store.js";
-import { pairs, payloadText, plural, printable, shellWord, words } from "../text.js";
+import { pairs, payloadText, plural, printable, printableLines, shellWord, words } from "../text.js";
 import { timeline } from "../timeline.js";
 
 const QUERY_SECONDS_MAX = 300;
@@ -15,7 +15,7 @@ const EVENTS_SHOWN = 10;
 const query = new Form();
 const event = new Form();
 
-/** @type {Map<string, string | null>} The response of each node, or `null` after only an ack. */
+/** @type {Map<string, Reply>} By node. */
 let replies = new Map();
 
 export function sendView() {
@@ -119,16 +119,34 @@ function eventForm() {
   ]);
 }
 
-/** Responses come first, so that acks cannot displace them. */
+/** @param {Reply} reply */
+const hasFailed = ({ result }) => result?.status === "failed";
+
+/** Failures come first and bare acks last, so that a long list hides the least. @param {Reply} reply */
+const rank = (reply) => hasFailed(reply) ? 0 : reply.result || reply.response !== undefined ? 1 : 2;
+
 function responses() {
-  const { shown, more } = parts.firstRows([...replies].sort(([, a], [, b]) => Number(a === null) - Number(b === null)));
-  const rows = shown.map(([node, text]) => {
-    const response = text === null ? h("span.muted", null, "acknowledged, no response") : h("pre", null, text);
-    return parts.row(node, parts.memberLink(node), response);
-  });
-  const hint = shown.some(([, text]) => text === null) &&
-    h("p.body.muted", null, parts.code("serf query -results"), " shows each handler's exit code and output.");
-  return rows.length > 0 && [parts.table("Responses", ["Member", "Response"], rows), more, hint];
+  const { shown, more } = parts.firstRows([...replies].sort(([, a], [, b]) => rank(a) - rank(b)));
+  const rows = shown.map(([node, reply]) => parts.row(node, parts.memberLink(node), outcome(reply)));
+  return rows.length > 0 && [parts.table("Responses", ["Member", "Response"], rows), more];
+}
+
+/** @param {Reply} reply */
+function outcome({ response, result }) {
+  if (!result) {
+    return response === undefined ? h("span.muted", null, "acknowledged, no response") : h("pre", null, response);
+  }
+
+  const { status, reason, output, omitted_bytes } = result;
+  const state = status === "ok" ? "healthy" : status === "failed" ? "failed" : "left";
+  const text = status === "running" ? "still running at the timeout" : status;
+  // Only the response keeps binary data.
+  const shown = status === "ok" && response || printableLines(output);
+  return [
+    h("p.reason", null, parts.badge(state, text), " ", reason && h("bdi.detail", null, printable(reason))),
+    omitted_bytes > 0 && h("p.muted", null, `${plural(omitted_bytes, "byte")} left out`),
+    shown && h("pre", null, shown),
+  ];
 }
 
 async function fireEvent() {
@@ -160,19 +178,24 @@ async function sendQuery() {
     filter_nodes: words(query.get("nodes")),
     timeout: Number(query.get("timeout")),
     request_ack: true,
+    results: true,
   });
   const signal = AbortSignal.timeout(QUERY_SECONDS_MAX * 1000 + REQUEST_TIMEOUT_MS);
   const stream = await request("v1/queries", { method: "POST", body, stream: true, signal });
 
   let end = "";
-  await readStream(stream, (kind, /** @type {Payload & {from: string, end: string}} */ reply) => {
-    if (kind === "done") end = reply.end;
-    if (kind === "response") replies.set(reply.from, payloadText(reply));
-    if (kind === "ack" && !replies.has(reply.from)) replies.set(reply.from, null);
+  await readStream(stream, (kind, /** @type {Payload & HandlerResult & {end: string}} */ data) => {
+    if (kind === "done") end = data.end;
+    if (kind === "ack") replies.set(data.from, { ...replies.get(data.from) });
+    if (kind === "response") replies.set(data.from, { ...replies.get(data.from), response: payloadText(data) });
+    if (kind === "result") replies.set(data.from, { ...replies.get(data.from), result: data });
     changed();
   });
   if (!end || end === "shutdown") throw new PageError("the query was interrupted; responses may be missing");
 
-  const responded = [...replies.values()].filter((text) => text !== null).length;
-  return `Done: ${plural(replies.size, "node")} reached, ${plural(responded, "response")}.`;
+  const responded = [...replies.values()].filter(({ response }) => response !== undefined).length;
+  const failed = [...replies.values()].filter(hasFailed).length;
+  const counts = `${plural(replies.size, "node")} reached, ${plural(responded, "response")}`;
+  if (failed) throw new PageError(`the query has failed on ${plural(failed, "node")}; ${counts}`);
+  return `Done: ${counts}.`;
 }
