@@ -24,6 +24,8 @@ LOW_CONTRAST = """
     }).map(node => node.textContent);"""
 TOO_WIDE = """return [...document.querySelectorAll("header > *, .banner, .heading, .panel, .panel > *, td")]
     .filter(node => node.getBoundingClientRect().right > document.documentElement.clientWidth + 1).map(node => node.className)"""
+TOO_LOW = """return [...document.querySelectorAll("button, .counts a")]
+    .filter(node => node.checkVisibility() && node.offsetHeight < 44).map(node => node.innerText)"""
 
 
 def all_views_have_names_and_contrast_and_fit_a_narrow_screen(page):
@@ -52,6 +54,7 @@ def all_views_have_names_and_contrast_and_fit_a_narrow_screen(page):
             page.resize(width, 900)
             assert page.script(TOO_WIDE) == [], (view, width, page.script(TOO_WIDE))
             assert page.script("return document.documentElement.scrollWidth <= innerWidth")
+            assert width > 390 or page.script(TOO_LOW) == [], (view, width, page.script(TOO_LOW))
 
     wanted = {("table", "Members"), ("columnheader", "Round trip"), ("rowheader", "web-1"), ("cell", "healthy"),
               ("list", "Changes"), ("log", "Activity"), ("link", "1 failed"), ("link", "web-1: failed"),
