@@ -51,7 +51,7 @@ function combine() {
 
   const services = [...groupBy(instances, serviceName)].map(([name, own]) => summarize(name, own));
   services.sort((a, b) => byState(a, b) || share(a) - share(b) || compare(a.name, b.name));
-  return { members, services };
+  return { members, services, isFirstSight: onsets.isFirstSight.bind(onsets) };
 }
 
 /** Names of services match in any case. @param {ListedInstance} instance */
@@ -180,7 +180,7 @@ function memberCheck(name, error, onset) {
   const text = `Member check ${name} not passing`;
   // The history has only the error with which the check began to fail.
   const firstError = onset?.reason && `first error: ${onset.reason}`;
-  return { state: "failing", text, check: name, detail: error ?? firstError, since: onset?.time };
+  return { state: "failing", text, detail: error ?? firstError, since: onset?.time };
 }
 
 /** @param {Pick<Problem, "text" | "textOnMember">} texts @param {HistoryEntry | undefined} onset @returns {Problem} */
@@ -215,7 +215,7 @@ function instanceProblems(instance, member, onsets) {
     if (scope === "node") return memberCheck(name, error, onsets.of(node, "", name));
     const texts = { text: `Check ${name} not passing`, textOnMember: `Check ${name} of ${id} not passing` };
     const since = onsets.of(node, id, name)?.time;
-    return { state: "failing", ...texts, service: instance.name, check: name, detail: error, since };
+    return { state: "failing", ...texts, detail: error, since };
   });
   if (status === "drained" && member?.tags.drained === "true") {
     problems.push(drain({ text: "Member drained" }, onsets.of(node)));

@@ -97,7 +97,7 @@ class Session {
     }
 
     const { view, subject } = currentRoute();
-    const showsProblems = view === "" || view === "problems" || (view === "members" && subject);
+    const showsProblems = ["", "problems", "map"].includes(view) || (view === "members" && subject);
 
     // These lists can be long or late. Members and services do not wait for them.
     const others = [this.#load("v1/history", this.#historyRevision(summary), (list) => store.history = list.entries)];

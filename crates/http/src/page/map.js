@@ -3,6 +3,7 @@
 import { hasProblem, memberTexts, serviceName, siteOf } from "./cluster.js";
 import { h } from "./dom.js";
 import { empty, symbol, untrusted } from "./parts.js";
+import { isError, listedProblems } from "./problems.js";
 import { href, hrefWith } from "./router.js";
 import { redraw, store } from "./store.js";
 import { compare, groupBy, number, plural, printable, search } from "./text.js";
@@ -53,11 +54,18 @@ function defaultGrouping(members, keys) {
   return key === undefined ? "none" : `tag:${key}`;
 }
 
+/** A member with an error, such as a rejected reload, must not be green. @param {Member} member @returns {Tile} */
+function memberTile(member, /** @type {ListedProblem[] | undefined} */ errors) {
+  if (!errors || member.state !== "healthy") return { member, state: member.state, problems: member.problems };
+  return { member, state: "failing", problems: errors.map(({ code }) => ({ state: "failing", text: code })) };
+}
+
 /** @param {Member[]} members @param {string} grouping `none`, `service` or `tag:KEY`. @returns {Group[]} */
 function groupsOf(members, grouping) {
   const key = grouping.slice("tag:".length);
+  const errors = groupBy(listedProblems().filter(isError), ({ node }) => node);
   const placed = members.toSorted((a, b) => compare(a.name, b.name)).flatMap((member) => {
-    const tile = { member, state: member.state, problems: member.problems };
+    const tile = memberTile(member, errors.get(member.name));
     if (grouping === "service" && member.instances.length) {
       return member.instances.map((it) => ({
         ...tile,

@@ -10,8 +10,6 @@ import { groupBy, number, plural, printable } from "./text.js";
 // The codes share this many entries, but each has at least one.
 const ENTRIES_MAX = 6;
 const NAMES_MAX = 5;
-// These explain why members seem to be down, so they come first.
-const ROOT_CAUSES = ["cut-off", "site-lost", "not-joined"];
 
 /** Empty until the list has arrived. */
 export const listedProblems = () => store.lists.problems?.document?.problems ?? [];
@@ -32,12 +30,11 @@ export function problemsError() {
   return error && parts.empty("The problems are not available", `The request failed: ${error}.`);
 }
 
-/** The first problems of each code, or nothing if there are none. @param {ListedProblem[]} problems */
+/** The first problems of each code, in the agent's order. @param {ListedProblem[]} problems */
 export function problemsPanel(problems) {
   if (!problems.length) return problemsError() && parts.panel("Problems", null, problemsError());
 
-  const isRoot = (/** @type {ListedProblem[]} */ [{ code }]) => Number(ROOT_CAUSES.includes(code));
-  const groups = [...groupBy(problems, ({ code }) => code).values()].sort((a, b) => isRoot(b) - isRoot(a));
+  const groups = [...groupBy(problems, ({ code }) => code).values()];
   const limit = problems.length <= ENTRIES_MAX ? ENTRIES_MAX : Math.max(1, Math.floor(ENTRIES_MAX / groups.length));
 
   const items = groups.map((group) => [group.slice(0, limit).map(problemEntry), omitted(group.slice(limit))]);
@@ -57,32 +54,35 @@ function omitted(problems) {
 
 /** @param {ListedProblem} listed */
 export function problemEntry(listed) {
-  const { code, severity, node, address, service, problem, remedy } = listed;
-  const observed = observation(listed);
-  const state = isError(listed) ? observed?.state ?? "failed" : "warning";
-  const cause = code === "member-down" && observed?.detail;
+  const { code, severity, node, address, service, service_id, check, problem, remedy } = listed;
+  const down = code === "member-down" ? absenceOf(node) : undefined;
+  const state = isError(listed) ? down?.state ?? (check ? "failing" : "failed") : "warning";
+  const cause = down?.detail;
 
-  return h("li", { key: `${code} ${node}`, "data-problem": code }, [
+  return h("li", { key: [code, node, service_id ?? service, check].join("\n"), "data-problem": code }, [
     h("span", { role: "img", "aria-label": severity }, parts.symbol(state)),
     h("p.subject", null, [
       node ? parts.memberLink(node) : service ? parts.serviceLink(service) : parts.untrusted(address),
       h("bdi.cause", { "data-state": state }, printable(code)),
-      parts.since(observed),
+      parts.since(onset(listed)),
     ]),
     h("p", null, withCommands(problem), " ", cause && h("bdi.detail", null, printable(`Cause: ${cause}.`))),
     h("p.muted", null, withCommands(remedy)),
   ]);
 }
 
-/** What the page itself knows of a problem, which adds its time. @param {ListedProblem} listed */
-function observation({ code, node, service, problem }) {
+/** Whether a member has failed or is unreachable, and why. @param {string} node */
+function absenceOf(node) {
   const member = currentCluster().members.find(({ name }) => name === node);
-  if (code === "member-down") {
-    return member?.problems.find(({ state }) => state === "failed" || state === "unreachable");
-  }
-  if (code !== "check-failing" && code !== "service-failing") return undefined;
+  return member?.problems.find(({ state }) => state === "failed" || state === "unreachable");
+}
 
-  return member?.problems.find((it) => it.service === service && it.check && problem.includes(`check '${it.check}'`));
+/** @param {ListedProblem} listed @returns {Onset} */
+function onset({ node, since: seconds }) {
+  if (!seconds) return {};
+
+  const since = new Date(seconds * 1000).toISOString();
+  return { since, mayBeOlder: currentCluster().isFirstSight(node, since) };
 }
 
 /** The agent puts commands in backticks. @param {string} text */

@@ -74,6 +74,11 @@ interface ListedProblem {
   node: string;
   address: string;
   service?: string;
+  service_id?: string;
+  /** The name of the failing or flapping check. */
+  check?: string;
+  /** In seconds since 1970. */
+  since?: number;
   problem: string;
   remedy: string;
 }
@@ -161,9 +166,6 @@ interface Problem extends Onset {
   detail?: string;
   /** The text among the problems of the member. Only a problem of a single service has it. */
   textOnMember?: string;
-  /** The name of the failing check, and of its service. */
-  check?: string;
-  service?: string;
 }
 
 interface Judged {
@@ -195,6 +197,8 @@ interface Service {
 interface Cluster {
   members: Member[];
   services: Service[];
+  /** Whether a state with this time may have begun while the agent could not see it. */
+  isFirstSight(node: string, since: string): boolean;
 }
 
 /** A line of a timeline. */

@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import time
 from pathlib import Path
 from urllib.parse import quote
 from urllib.request import Request
@@ -59,6 +60,24 @@ def many_problems_are_capped_and_stay_text(page: Page) -> None:
     page.script(SIMULATE, "/v1/problems", {"error": "too busy"}, 503)
     page.shows("h1", "The problems are not known")
     page.shows(".empty", "too busy")
+
+
+def problems_keep_the_order_and_the_fields_of_the_agent(page: Page) -> None:
+    page.open(PageAgent("lb-1", services=[WEB]))
+    page.shows(".tile[data-state=healthy]", "lb-1")
+    problem = {"severity": "error", "node": "lb-1", "address": "", "problem": "Any words.", "remedy": ""}
+    check = {"code": "service-failing", "service": "web", "service_id": "web", "since": int(time.time()) - 600}
+    problems = [{"code": "new-code"}, check | {"check": "a"}, check | {"check": "b"}, {"code": "cut-off"}]
+    page.script(SIMULATE, "/v1/problems", {"problems": [problem | it for it in problems]}, 200)
+
+    page.lists("new-code", "service-failing", "service-failing", "cut-off", selector=".findings .cause")
+    page.shows("[data-problem=service-failing]", "10 min")
+    page.shows(".tile[data-state=failing]", "lb-1")
+
+    page.resize(390, 664)
+    bottom = page.script("return document.querySelector('.service').getBoundingClientRect().bottom")
+    page.resize(1440, 900)
+    assert bottom <= 664, "the services are on the first screen of a phone"
 
 
 def dead_member_has_a_next_step_and_is_removed(page: Page) -> None:
@@ -182,6 +201,7 @@ def actions_appear_once_with_their_sender(page: Page) -> None:
     until("one line for the event", lambda: sum("deploy" in line for line in page.texts(".timeline li")), 1)
 
 
-TESTS = [service_beyond_its_role_is_a_problem, many_problems_are_capped_and_stay_text, dead_member_has_a_next_step_and_is_removed,
+TESTS = [service_beyond_its_role_is_a_problem, many_problems_are_capped_and_stay_text,
+         problems_keep_the_order_and_the_fields_of_the_agent, dead_member_has_a_next_step_and_is_removed,
          weight_is_previewed_set_and_reset, change_of_a_value_is_undone, service_shows_its_dns_name_and_sites,
          send_asks_before_it_reaches_everyone_and_offers_a_rolling_deploy, actions_appear_once_with_their_sender]
