@@ -3,8 +3,11 @@
 
     benches/catalog.py PROGRAM... [SIZE...]      the default sizes are 1000 and 10000
 
-The members are simulated. Each has three tags and three services, and all have the service of the template. The load is
-20 changes and 100 DNS queries a second. In half of the changes a check fails or passes, in the others a tag changes.
+The members are simulated. Each has three tags and three services, and all have the service of the template. With
+--services 17, the cluster has the size of HashiCorp's published Consul benchmark.
+
+The load is 20 changes and 100 DNS queries a second. In half of the changes a check fails or passes, in the others a tag
+changes. After the load, when nothing changes, the benchmark times /metrics and /v1/problems.
 
 The load runs twice: first for processor time and memory, then with up to 1000 gossip pings a second for the pauses. A pause
 includes the time in which the agent waits for a processor, so use an idle machine. The figures at rest show that share.
@@ -20,6 +23,7 @@ import os
 import random
 import re
 import socket
+import statistics
 import tempfile
 import threading
 import time
@@ -41,7 +45,10 @@ SIZE_MAX = 256 * 250
 # The number of services that fail at a time. The oldest one passes when a further one fails.
 FAILING = 20
 REST_SECONDS = 3
-SCRAPES = 10
+SERVICES_MIN = 3
+REQUESTS = 20
+# The paths whose time is measured, and a text that each response must have.
+TIMED_PATHS = {"/metrics": b"serf_members", "/v1/problems": b'"problems"'}
 APPLICATIONS = ["api", "auth", "billing", "cart", "checkout", "images", "mail", "orders", "search", "stock"]
 SERVICES_TEMPLATE = """{% for s in services("web") %}
     server {{ s.node.hostname }} {{ s.endpoint }} weight {{ s.weight }} check
@@ -56,7 +63,7 @@ TAGS_TEMPLATE = """{% for m in members(role="web", port="*") %}
 class Member:
     """A member with services. With `tags_only`, tags describe them, and one failing check removes all three."""
 
-    def __init__(self, number: int, tags_only: bool) -> None:
+    def __init__(self, number: int, tags_only: bool, services: int) -> None:
         self.number = number
         self.tags_only = tags_only
         self.name = f"member-{number}"
@@ -65,6 +72,7 @@ class Member:
         self.rack = f"r{number // RACK_SIZE}"
         self.application = APPLICATIONS[number // RACK_SIZE % len(APPLICATIONS)]
         self.ports = {"web": 8080 + number % 4, self.application: 20_000 + number % 5000, "metrics": 9100}
+        self.ports |= {f"{self.application}-{extra}": 30_000 + extra for extra in range(services - SERVICES_MIN)}
         self.weight = 10 + number % 3 * 10
         self.failing: set[str] = set()
         # A tag of the member, and a tag of its service `web`. Changes switch each between 1 and 2.
@@ -106,7 +114,7 @@ class Member:
         yield f"base-1.image.{web}", self.serves("web") and self.image == 1
         yield f"v1.release.{web}" if self.tags_only else f"v1.{web}", self.serves("web") and self.release == 1
         if not self.tags_only:
-            for name in [self.application, "metrics"]:
+            for name in self.ports.keys() - {"web"}:
                 yield f"{rack}.{name}.service.serf", self.serves(name)
 
 
@@ -244,14 +252,14 @@ def verify(agent: LocalAgent, members: list[Member]) -> None:
         until(name, functools.partial(dns_client.resolve, agent.dns, name), addresses)
 
 
-def scrape(agent: LocalAgent) -> float:
-    """The seconds that one request for the metrics takes."""
+def request_milliseconds(agent: LocalAgent, path: str) -> float:
     start = time.monotonic()
-    with contextlib.closing(HTTPConnection(str(agent.settings["http_addr"]), timeout=10)) as connection:
-        connection.request("GET", "/metrics")
-        if b"serf_members" not in connection.getresponse().read():
-            raise SystemExit("the agent has sent no metrics")
-    return time.monotonic() - start
+    with contextlib.closing(HTTPConnection(str(agent.settings["http_addr"]), timeout=60)) as connection:
+        connection.request("GET", path)
+        response = connection.getresponse()
+        if TIMED_PATHS[path] not in response.read():
+            raise SystemExit(f"the response for {path} is wrong, and has the status {response.status}")
+    return (time.monotonic() - start) * 1000
 
 
 def report(label: str, figures: str) -> None:
@@ -290,17 +298,20 @@ def run_phases(agent: LocalAgent, cluster: SimulatedCluster, members: list[Membe
     report("pauses at a push/pull", pings.stop())
     report("memory after it", memory(agent))
 
-    pings = Pings(agent.gossip, agent.name)
-    report("longest scrape", f"{max(scrape(agent) for _ in range(SCRAPES)) * 1000:.1f} ms")
-    report("pauses at the scrapes", pings.stop())
+    for path in TIMED_PATHS:
+        pings = Pings(agent.gossip, agent.name)
+        times = [request_milliseconds(agent, path) for _ in range(REQUESTS)]
+        report(path, f"first {times[0]:.1f} ms, median {statistics.median(times):.1f} ms, longest {max(times):.1f} ms")
+        report("pauses at the requests", pings.stop())
+        report("memory after them", memory(agent))
 
     for line in agent.warnings()[:5]:
         report("log", line.strip())
 
 
 def measure(program: str, size: int, options: argparse.Namespace) -> None:
-    print(f"{program}, {size} members with {'tags' if options.tags_only else 'services'}", flush=True)
-    members = [Member(number, options.tags_only) for number in range(size)]
+    print(f"{program}, {size} members with {'tags' if options.tags_only else f'{options.services} services'}", flush=True)
+    members = [Member(number, options.tags_only, options.services) for number in range(size)]
 
     with tempfile.TemporaryDirectory() as directory, contextlib.closing(SimulatedCluster(members)) as cluster:
         settings: dict[str, object] = {
@@ -321,6 +332,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("arguments", metavar="PROGRAM|SIZE", nargs="+")
     parser.add_argument("--tags-only", action="store_true", help="describe the services by tags, which all versions read")
+    parser.add_argument("--services", type=int, default=SERVICES_MIN, help="services of each member (default: 3)")
     parser.add_argument("--seconds", type=int, default=30, help="duration of each load (default: 30)")
     parser.add_argument("--copies", type=int, default=1, help="how often gossip delivers each change (default: 1)")
     options = parser.parse_args()
@@ -331,6 +343,8 @@ def main() -> None:
         parser.error("give the path of each program")
     if min(sizes) < RACK_SIZE or max(sizes) > SIZE_MAX or min(options.seconds, options.copies) < 1:
         parser.error(f"a size must be {RACK_SIZE} to {SIZE_MAX}, and --seconds and --copies at least 1")
+    if options.services < SERVICES_MIN or (options.tags_only and options.services > SERVICES_MIN):
+        parser.error(f"--services must be at least {SERVICES_MIN}, and exactly that with --tags-only")
 
     for size in sizes:
         for program in programs:
