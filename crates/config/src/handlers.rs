@@ -217,7 +217,7 @@ impl Conditions {
         let mut candidates = Vec::new();
         if let Some(one_of) = &self.one_of {
             candidates.extend(catalog.available(one_of).map(|node| node.name.as_str()));
-            if catalog.awaits_join() || !candidates.contains(&local) {
+            if !catalog.knowledge().members.is_whole() || !candidates.contains(&local) {
                 return None;
             }
         }

@@ -140,7 +140,7 @@ impl Route {
                 Err(Incomplete::Services)
             }
             Self::CatalogNode(name) | Self::CatalogNodeServices(name) | Self::HealthNode(name)
-                if view.catalog.is_partial() && view.node(name).is_none() =>
+                if view.catalog.knowledge().services.is_unconfirmed() && view.node(name).is_none() =>
             {
                 Err(Incomplete::Members)
             }

@@ -74,7 +74,7 @@ pub fn in_rotation(catalog: &Catalog, name: &str) -> Option<Vec<ServiceInstance>
     let has_endpoint = |service: &Service| service.port().is_some() && service.free_address().is_none();
     let mut instances = catalog.instances(|_, service| service.has_name(name) && has_endpoint(service));
     instances.retain(Instance::is_available);
-    if instances.is_empty() && catalog.is_partial() {
+    if instances.is_empty() && catalog.knowledge().services.is_unconfirmed() {
         return None;
     }
 
@@ -100,8 +100,7 @@ pub fn may_differ(older: &Catalog, newer: &Catalog, name: &str) -> bool {
         let mut nodes = [older, newer].into_iter().filter_map(|catalog| catalog.at(slot));
         nodes.any(|node| node.services.iter().any(|service| service.has_name(name)))
     };
-    (older.readiness(), older.is_partial(), older.locality())
-        != (newer.readiness(), newer.is_partial(), newer.locality())
+    (older.knowledge(), older.locality()) != (newer.knowledge(), newer.locality())
         || newer.changes_since(older).into_iter().any(has_service)
 }
 

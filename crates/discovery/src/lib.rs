@@ -12,6 +12,7 @@
 //! | [`health`] | the states of health |
 //! | [`catalog`] | all members at one time |
 //! | [`view`] | follows the members, and keeps the catalog up to date |
+//! | [`problems`] | what is wrong with the cluster: every rule, with its text |
 //! | [`balance`] | the instances that a program may call, and its choice among them |
 //! | [`maintenance`] | the drains and weights that other members request |
 //! | [`history`] | the entries of `serf history`, and how many of them are kept |
@@ -32,11 +33,12 @@ pub mod history;
 pub mod instance;
 pub mod local;
 pub mod locality;
-pub mod loopback;
 pub mod maintenance;
 pub mod names;
 pub mod node;
 pub mod outages;
+pub mod problems;
+mod released;
 pub mod selector;
 pub mod service;
 pub mod shell;
@@ -44,5 +46,6 @@ pub mod tags;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod text_map;
+pub mod values;
 mod verdict;
 pub mod view;

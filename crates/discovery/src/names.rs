@@ -1,5 +1,7 @@
 //! Names that are safe in DNS and in configuration files.
 
+use serfdom_proto::swim::Name;
+use serfdom_proto::text::{list, logged_name};
 use std::collections::HashSet;
 
 use serfdom_proto::trees::sort_by;
@@ -107,4 +109,14 @@ pub fn identifier(text: &str) -> String {
 /// A hash that is the same on all agents and in all versions: XXH64 of each part, seeded with the previous hash.
 pub fn stable_hash(parts: &[&[u8]]) -> u64 {
     parts.iter().fold(0, |seed, part| xxhash_rust::xxh64::xxh64(part, seed))
+}
+/// Some of these members as words, and how many more there are.
+pub fn first_names(names: &[Name]) -> String {
+    const NAMED_MAX: usize = 10;
+
+    let shown = list(names.iter().take(NAMED_MAX).map(|name| logged_name(name.as_bytes())));
+    match names.len().saturating_sub(NAMED_MAX) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 use std::iter;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use serfdom_proto::serf::{Member, Status, Tags};
@@ -27,6 +27,7 @@ pub struct Node {
     pub hostname: String,
     /// The advertised address.
     pub ip: IpAddr,
+    gossip_port: u16,
     pub status: Status,
     /// See [`Member::run_id`].
     pub run_id: Option<u64>,
@@ -41,6 +42,17 @@ pub struct Node {
     announced_checks: Box<[CheckResult]>,
     /// Why the node is drained. It may be empty, and counts only while the node is drained.
     pub drain_reason: Box<str>,
+    /// Most members have none.
+    pub(crate) remarks: Option<Box<Remarks>>,
+}
+
+/// What only the list of problems reads of a member's state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Remarks {
+    /// The record in which it announces its problems.
+    pub(crate) problems: Vec<u8>,
+    /// The names of the services that its role doesn't allow.
+    pub(crate) beyond_role: Vec<String>,
 }
 
 impl Node {
@@ -49,6 +61,7 @@ impl Node {
         let ip = member.addr.host.ip()?;
         Some(Self {
             run_id: member.run_id(),
+            gossip_port: member.addr.port,
             ..Self::new(member.name.clone(), ip, member.status, tags::of(member))
         })
     }
@@ -65,6 +78,8 @@ impl Node {
             tagged,
             outage: None,
             run_id: None,
+            gossip_port: 0,
+            remarks: None,
             services: Service::of_tags(&tags).into_iter().map(Arc::new).collect(),
             announced_checks: Box::default(),
             drain_reason: Box::default(),
@@ -136,6 +151,8 @@ impl Node {
             outage,
             run_id,
             services: _,
+            gossip_port: _,
+            remarks: _,
             announced_checks,
             drain_reason,
         } = self;
@@ -161,6 +178,10 @@ impl Node {
             };
             Some([old.next_if(|_| order.is_le()), new.next_if(|_| order.is_ge())])
         })
+    }
+
+    pub fn gossip_address(&self) -> SocketAddr {
+        SocketAddr::new(self.ip, self.gossip_port)
     }
 
     pub fn is_alive(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Rules for tags: their size, the ports in them, and the characters that files cannot take.
 
 use serfdom_proto::serf::{META_MAX, Member, PROTOCOL_VERSION_MAX, Tags};
-use serfdom_proto::text::lossy;
+use serfdom_proto::text::{logged_name, lossy, quote};
 use serfdom_proto::trees::CollectTree;
 use serfdom_proto::wire::tags::{decode, encode_pairs};
 
@@ -52,4 +52,16 @@ pub fn has_control_character(text: &str) -> bool {
         '\u{2028}' | '\u{2029}' => true,
         _ => character.is_control(),
     })
+}
+
+/// Why load balancers cannot use a tag.
+pub fn tag_warning(key: &str, value: &str) -> Option<String> {
+    let problem = if is_invalid_port(key, value) {
+        format!("is {}, which is not a port; set a number from 1 to 65535", quote(value.as_bytes()))
+    } else if has_control_character(value) {
+        "has a line break or control character, which templates reject".to_owned()
+    } else {
+        return None;
+    };
+    Some(format!("tag '{}' {problem}", logged_name(key.as_bytes())))
 }

@@ -1,13 +1,10 @@
 //! What is wrong with a member, a service and an instance. Only this file turns their facts into problems.
 //! A view picks one with [`Verdict::first`].
 
-use std::ops::BitOr;
-
 use crate::health::HealthStatus::{Drained, Failing, Unreachable};
 use crate::health::Verdict;
 use crate::node::Node;
 use crate::service::Service;
-use crate::service::announcement::Announcement;
 
 impl Node {
     /// The problems of the member. Its checks count as its tag names them.
@@ -22,6 +19,13 @@ impl Node {
             return self.verdict().with(Failing, self.consul_checks().any(|check| check.is_failing));
         }
         self.verdict().without(Failing).with(Failing, self.has_failing_check()) | service.verdict()
+    }
+
+    /// Whether the member or one of its services has a failing check or a drain.
+    pub fn is_affected(&self) -> bool {
+        !self.tagged.is_empty()
+            || self.has_failing_check()
+            || self.services.iter().any(|it| !it.verdict().is_empty())
     }
 
     /// Whether a check of one of its services, or of the node, warns.
@@ -39,15 +43,6 @@ impl Service {
     /// The problems of the service, without those of its member.
     pub fn verdict(&self) -> Verdict {
         Verdict::default().with(Drained, self.is_drained).with(Failing, self.is_failing())
-    }
-}
-
-impl Announcement {
-    /// The problems of its checks and services.
-    pub fn verdict(&self) -> Verdict {
-        let of_checks =
-            Verdict::default().with(Failing, self.node_checks.iter().any(|check| check.is_failing));
-        self.services.iter().map(|service| service.verdict()).fold(of_checks, BitOr::bitor)
     }
 }
 

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use serfdom_proto::serf::Readiness;
+use serfdom_proto::serf::Knowledge;
 use serfdom_proto::swim::Name;
 use serfdom_proto::vec_map::VecMap;
 
 use crate::catalog::{Catalog, Editor};
 use crate::locality::Locality;
-use crate::node::Node;
-use crate::service::announcement::{AnnouncedState, Problem, Problems};
+use crate::node::{Node, Remarks};
+use crate::service::announcement::{AnnouncedState, PROBLEMS_KEY, Problem, Problems};
 
 /// A catalog, and the states that its services come from.
 #[derive(Debug)]
@@ -36,10 +36,8 @@ impl View {
         self.editor.catalog()
     }
 
-    /// See [`Catalog::is_partial`].
-    pub fn set_readiness(&mut self, readiness: Readiness, is_partial: bool) {
-        self.editor.set_readiness(readiness);
-        self.editor.set_partial(is_partial);
+    pub fn set_knowledge(&mut self, knowledge: Knowledge) {
+        self.editor.set_knowledge(knowledge);
     }
 
     pub fn set_locality(&mut self, locality: Arc<Locality>) {
@@ -47,10 +45,18 @@ impl View {
     }
 
     /// Adds or replaces a member, with the services of its state.
-    pub fn insert(&mut self, node: Node, state: AnnouncedState) {
+    pub fn insert(&mut self, mut node: Node, state: AnnouncedState) {
         let Applied { state: before, mut problems } = self.applied.remove(&node.id).unwrap_or_default();
         let mut announcement = self.editor.node(&node.id).map(Node::announcement).unwrap_or_default();
         announcement.follow(&before, &state, &mut problems);
+
+        let beyond_role = problems.values().filter_map(|problem| match problem {
+            Problem::BeyondRole(name) => Some(name.clone()),
+            _ => None,
+        });
+        let record = state.further_record(PROBLEMS_KEY).unwrap_or_default();
+        let remarks = Remarks { problems: record.to_vec(), beyond_role: beyond_role.collect() };
+        node.remarks = (remarks != Remarks::default()).then(|| Box::new(remarks));
 
         if !state.is_empty() {
             self.applied.insert(node.id.clone(), Applied { state, problems });

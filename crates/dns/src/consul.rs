@@ -13,7 +13,9 @@ use crate::zone::{ConsulDomain, NAME_SERVER, Zone};
 /// below it. Consul's names then come first, and the native names fill the rest.
 pub(crate) fn lookup_in_all_domains<'a>(zone: &Zone, labels: &[&'a str]) -> Result<Lookup<'a>, OptRcode> {
     match lookup_in_catalog(zone, labels) {
-        Err(OptRcode::NXDOMAIN) if zone.catalog.is_partial() => Err(OptRcode::SERVFAIL),
+        Err(OptRcode::NXDOMAIN) if zone.catalog.knowledge().services.is_unconfirmed() => {
+            Err(OptRcode::SERVFAIL)
+        }
         found => found,
     }
 }
@@ -79,7 +81,11 @@ fn find_in_domain<'a>(zone: &Zone, domain: &ConsulDomain, labels: &[&str]) -> Re
 /// Finds the labels before the name of a site.
 fn find_in_site<'a>(zone: &Zone, labels: &[&str], site: &str) -> Result<Lookup<'a>, OptRcode> {
     if !is_site(zone, site) {
-        return Err(if zone.catalog.awaits_join() { OptRcode::SERVFAIL } else { OptRcode::NXDOMAIN });
+        return Err(if !zone.catalog.knowledge().members.is_whole() {
+            OptRcode::SERVFAIL
+        } else {
+            OptRcode::NXDOMAIN
+        });
     }
 
     if labels.is_empty() { Ok(Lookup::Parent) } else { find(zone, labels, Some(site)) }
@@ -92,7 +98,7 @@ fn find<'a>(zone: &Zone, labels: &[&str], site: Option<&str>) -> Result<Lookup<'
         ["query"] if site.is_some() => Ok(Lookup::Parent),
         [name @ .., "node"] => match find_member(zone, name, site) {
             Some(found) => Ok(found),
-            None if zone.catalog.awaits_join() => Err(OptRcode::SERVFAIL),
+            None if !zone.catalog.knowledge().members.is_whole() => Err(OptRcode::SERVFAIL),
             None => Err(OptRcode::NXDOMAIN),
         },
         [label, ADDRESS_LABEL] => parse_address_label(label).map(Lookup::Address).ok_or(OptRcode::NXDOMAIN),

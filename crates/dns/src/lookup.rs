@@ -76,7 +76,7 @@ pub(crate) fn lookup<'a>(zone: &Zone, labels: &[&'a str]) -> Result<Lookup<'a>, 
 
     match found {
         Some(found) => Ok(found),
-        None if zone.catalog.awaits_join() => Err(OptRcode::SERVFAIL),
+        None if !zone.catalog.knowledge().members.is_whole() => Err(OptRcode::SERVFAIL),
         None => Err(OptRcode::NXDOMAIN),
     }
 }
@@ -132,7 +132,11 @@ fn find<'a>(zone: &Zone, labels: &[&str]) -> Option<Lookup<'a>> {
             // A client may still have the SRV record of an instance that is gone, also from another agent.
             instances.or_else(|| parse_address_label(label).map(Lookup::Address))
         }
-        _ if zone.catalog.awaits_join() && !zone.catalog.is_partial() => None,
+        _ if !zone.catalog.knowledge().members.is_whole()
+            && !zone.catalog.knowledge().services.is_unconfirmed() =>
+        {
+            None
+        }
         labels => match split_at_service(labels) {
             Some(([before @ .., name], pairs)) => find_service(zone, name, before, pairs),
             // Finding out whether these members have a service would take a look at each.

@@ -51,8 +51,8 @@ pub(crate) async fn summary(cx: Context, _: Query<NoParameters>) -> Response {
     responses((status = 200, description = "The metrics.", body = String, content_type = "text/plain")))]
 pub(crate) async fn scrape_metrics(cx: Context) -> ApiResult {
     let headers = [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    let page = cx.core().metrics_page().await;
-    cx.expensive_on_thread(move || (headers, page())).await
+    let page = cx.core().metrics_page().await.map_err(unavailable)?;
+    Ok(cx.expensive(|| (headers, page)).await)
 }
 
 #[derive(serde::Serialize, utoipa::ToSchema)]

@@ -4,13 +4,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
+use serfdom_discovery::problems::reported::Fault;
 
-use crate::TemplateError;
+use crate::{TemplateError, WRITE_REMEDY};
 
 /// How long the report of a client counts. It outlasts the connection, because a service manager starts `serf render`
 /// again and again if its template is invalid.
 pub const REPORT_LIFETIME: Duration = Duration::from_secs(15);
-/// Maximum number of failures that the clients with one token can report.
+/// Maximum number of failures that the clients with one token can report, and of their files without one.
 const REPORTS_MAX: usize = 100;
 /// Maximum length of a path and of an error, in bytes.
 const TEXT_MAX: usize = 2048;
@@ -37,6 +38,9 @@ pub struct Report {
     /// Older agents ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     warning: Option<String>,
+    /// Whether the renderer keeps repeating its report, so that its silence means that it has died.
+    #[serde(default)]
+    pub(crate) repeats: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -47,7 +51,7 @@ struct Cause {
 
 impl Report {
     pub fn new(file: &str, error: Option<&TemplateError>) -> Self {
-        Self { file: file.to_owned(), failure: error.map(Cause::of), warning: None }
+        Self { file: file.to_owned(), failure: error.map(Cause::of), warning: None, repeats: false }
     }
 
     /// A failure hides the warning.
@@ -85,75 +89,135 @@ pub enum Renderer {
     },
 }
 
-#[derive(Clone, Debug)]
-pub struct Failure {
-    pub renderer: Renderer,
-    pub file: String,
-    pub step: Step,
-    /// It may be secret: it can contain shared values and the output of commands.
-    pub error: String,
+/// The last report about a file.
+struct Entry {
+    renderer: Renderer,
+    file: String,
+    /// Its error may be secret: it can contain shared values and the output of commands.
+    cause: Option<Cause>,
+    repeats: bool,
     reported: Instant,
 }
 
 /// The current failures. Clones share them.
 #[derive(Clone, Default)]
-pub struct Failures(Arc<Mutex<Vec<Failure>>>);
+pub struct Failures(Arc<Mutex<Vec<Entry>>>);
 
 impl Failures {
-    /// Replaces the last report about this file. Returns false if the renderer has too many failures.
+    /// Replaces the last report about this file. Returns false if the renderer has too many.
     pub fn record(&self, renderer: Renderer, report: Report) -> bool {
-        let reported = Instant::now();
-        let file = shortened(&report.file);
-        let mut failures = self.at(reported);
-        let is_replaced = |old: &Failure| old.renderer == renderer && old.file == file;
+        let (reported, file) = (Instant::now(), shortened(&report.file));
+        let cause =
+            report.failure.or_else(|| report.warning.map(|error| Cause { step: Step::Warning, error }));
+        let cause = cause.map(|Cause { step, error }| Cause { step, error: shortened(&error) });
+        let mut new = Entry { renderer, file, cause, repeats: report.repeats, reported };
 
-        let warning = report.warning.map(|error| Cause { step: Step::Warning, error });
-        let Some(Cause { step, error }) = report.failure.or(warning) else {
-            failures.retain(|old| !is_replaced(old));
-            return true;
-        };
+        let mut entries = self.at(reported);
+        let is_alike =
+            |old: &&Entry| old.renderer == new.renderer && old.cause.is_some() == new.cause.is_some();
+        let has_room =
+            new.renderer == Renderer::Agent || entries.iter().filter(is_alike).count() < REPORTS_MAX;
 
-        let position = failures.iter().position(is_replaced);
-        let count = failures.iter().filter(|old| old.renderer == renderer).count();
-        let has_room = renderer == Renderer::Agent || count < REPORTS_MAX;
-
-        let failure = Failure { renderer, file, step, error: shortened(&error), reported };
-        match position {
-            Some(position) => failures[position] = failure,
-            None if has_room => failures.push(failure),
-            None => return false,
+        match entries.iter_mut().find(|old| old.renderer == new.renderer && old.file == new.file) {
+            Some(old) => {
+                // A renderer that fails to start again doesn't replace the one that has died.
+                new.repeats |= old.repeats && new.cause.is_some();
+                *old = new;
+            }
+            None if has_room => entries.push(new),
+            None => return new.cause.is_none(),
         }
         true
     }
 
     /// Removes the failures of the agent's templates that a reload has removed.
     pub fn retain_own(&self, is_kept: impl Fn(&str) -> bool) {
-        self.at(Instant::now())
-            .retain(|failure| failure.renderer != Renderer::Agent || is_kept(&failure.file));
+        self.at(Instant::now()).retain(|entry| entry.renderer != Renderer::Agent || is_kept(&entry.file));
     }
 
-    /// All failures, the oldest first.
-    pub fn list(&self) -> Vec<Failure> {
-        self.at(Instant::now()).clone()
+    /// Forgets the renderers that have died.
+    pub fn forget_stopped(&self) {
+        let now = Instant::now();
+        self.at(now).retain(|entry| !entry.has_expired(now));
+    }
+
+    /// The oldest first.
+    pub fn faults(&self) -> Vec<Fault> {
+        self.faults_at(Instant::now())
     }
 
     /// The oldest failure of each file, without warnings. Several renderers can report the same path.
     pub fn by_file(&self) -> Vec<(String, Step)> {
         let mut files: Vec<(String, Step)> = Vec::new();
-        for failure in self.at(Instant::now()).iter() {
-            if failure.step != Step::Warning && files.iter().all(|(file, _)| *file != failure.file) {
-                files.push((failure.file.clone(), failure.step));
+        for Entry { file, cause, .. } in self.at(Instant::now()).iter() {
+            if let Some(cause) = cause.as_ref().filter(|it| it.step != Step::Warning)
+                && files.iter().all(|(other, _)| other != file)
+            {
+                files.push((file.clone(), cause.step));
             }
         }
         files
     }
 
-    fn at(&self, now: Instant) -> MutexGuard<'_, Vec<Failure>> {
-        let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        failures.retain(|failure| {
-            failure.renderer == Renderer::Agent || now < failure.reported + REPORT_LIFETIME
+    fn faults_at(&self, now: Instant) -> Vec<Fault> {
+        let stopped = |entry: &Entry| {
+            entry.has_expired(now).then(|| Fault::RendererStopped { file: entry.file.clone() })
+        };
+        self.at(now).iter().filter_map(|entry| stopped(entry).or_else(|| entry.fault())).collect()
+    }
+
+    fn at(&self, now: Instant) -> MutexGuard<'_, Vec<Entry>> {
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        entries.retain_mut(|entry| {
+            if entry.has_expired(now) {
+                entry.cause = None;
+            }
+            entry.repeats || entry.cause.is_some()
         });
-        failures
+        entries
+    }
+}
+
+impl Entry {
+    fn has_expired(&self, now: Instant) -> bool {
+        self.renderer != Renderer::Agent && now >= self.reported + REPORT_LIFETIME
+    }
+
+    fn fault(&self) -> Option<Fault> {
+        let Cause { step, error } = self.cause.as_ref()?;
+        let (file, error) = (self.file.clone(), error.trim_end_matches('.').to_owned());
+        let place = match &self.renderer {
+            Renderer::Agent => String::new(),
+            Renderer::Client { token: None } => " in `serf render`".to_owned(),
+            Renderer::Client { token: Some(token) } => format!(" in `serf render` with the token '{token}'"),
+        };
+
+        Some(match step {
+            Step::Warning => Fault::TemplateMistake { file, place, error },
+            Step::Join => Fault::TemplateWaiting { file, place, error },
+            step => Fault::TemplateFailing { file, place, error, remedy: self.remedy(*step) },
+        })
+    }
+
+    fn remedy(&self, step: Step) -> String {
+        match step {
+            Step::Needs => "`serf services` and `serf members` show what is out of service.".to_owned(),
+            Step::Write if self.renderer == Renderer::Agent => {
+                format!("Check the free space, and {WRITE_REMEDY}.")
+            }
+            Step::Write => "Check the directory, its permissions and its free space.".to_owned(),
+            Step::Check => {
+                "The old file was kept. `serf render TEMPLATE` prints the rejected content.".to_owned()
+            }
+            Step::Then => {
+                "The program that reads the file may still be using the old version. Try the command \
+                yourself, as the same user."
+                    .to_owned()
+            }
+            Step::Render | Step::Join | Step::Warning => {
+                "Fix that, and reload if you change the template.".to_owned()
+            }
+        }
     }
 }
 
@@ -185,11 +249,25 @@ mod tests {
     }
 
     #[test]
+    fn renderer_has_died_if_it_falls_silent_without_a_last_report() {
+        let failures = Failures::default();
+        for file in ["killed", "stopped", "crashing"] {
+            failures.record(client("a"), Report { repeats: true, ..Report::new(file, None) });
+        }
+        failures.record(client("a"), Report::new("stopped", None));
+        assert_eq!(failures.faults(), []);
+
+        failures.record(client("a"), failed("crashing"));
+        let dead = ["killed", "crashing"].map(|file| Fault::RendererStopped { file: file.into() });
+        assert_eq!(failures.faults_at(Instant::now() + REPORT_LIFETIME), dead);
+    }
+
+    #[test]
     fn token_neither_ends_nor_displaces_the_failures_of_others() {
         let failures = Failures::default();
         failures.record(Renderer::Agent, failed("0"));
         failures.record(client("a"), Report::new("0", None));
-        assert_eq!(failures.list().len(), 1);
+        assert_eq!(failures.faults().len(), 1);
 
         for n in 0..=REPORTS_MAX {
             assert_eq!(failures.record(client("a"), failed(&n.to_string())), n < REPORTS_MAX);
@@ -198,6 +276,12 @@ mod tests {
         assert!(failures.record(client("b"), failed("1")));
 
         assert_eq!(failures.by_file().len(), REPORTS_MAX);
-        assert!(failures.list().iter().all(|failure| failure.error.len() <= TEXT_MAX + "...".len()));
+        assert!(
+            failures
+                .at(Instant::now())
+                .iter()
+                .flat_map(|it| &it.cause)
+                .all(|it| it.error.len() <= TEXT_MAX + "...".len())
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! How `serf render` reports a failing template to its agent.
+//! How `serf render` tells its agent that it runs, and whether its template fails.
 
 use std::path::absolute;
 use std::time::Duration;
@@ -13,6 +13,8 @@ use crate::failures::Report;
 
 /// Time between two reports of the same failure. A report expires, and an agent loses it at a restart.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// The same while all is well.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 operations! {
     pub ReportTemplate(Report) -> bool = TEMPLATES_REPORT;
@@ -43,21 +45,25 @@ impl TemplateReporter {
         self.latest.send_replace(Report::new(&self.file, error).with_warning(warning));
     }
 
-    /// Sends that result once. Errors are ignored: older agents lack the call, and the file does not depend on it.
+    /// Sends that result once. Without a failure, the agent then expects no further report.
     pub async fn send(&self, client: &Client) {
-        let report = self.latest.borrow().clone();
-        let _ = timeout(REPEAT_INTERVAL, send::<ReportTemplate>(client, &report)).await;
+        self.report(client, false).await;
     }
 
-    /// Sends each new result over the current connection, and repeats a failure or a warning. It never ends.
+    /// Sends each new result over the current connection, and repeats it. It never ends.
     pub async fn run(&self, client: impl Fn() -> Client) {
         let mut results = self.latest.subscribe();
         loop {
-            let is_new = timeout(REPEAT_INTERVAL, results.changed()).await.is_ok();
-            let is_clean = results.borrow().is_clean();
-            if is_new || !is_clean {
-                self.send(&client()).await;
-            }
+            let pause = if results.borrow().is_clean() { HEARTBEAT_INTERVAL } else { REPEAT_INTERVAL };
+            let _ = timeout(pause, results.changed()).await;
+            self.report(&client(), true).await;
         }
+    }
+
+    /// Errors are ignored: older agents lack the call, and the file does not depend on it.
+    async fn report(&self, client: &Client, repeats: bool) {
+        let mut report = self.latest.borrow().clone();
+        report.repeats = repeats;
+        let _ = timeout(REPEAT_INTERVAL, send::<ReportTemplate>(client, &report)).await;
     }
 }

@@ -13,7 +13,7 @@ use serfdom_discovery::outages::withdrawn;
 use serfdom_discovery::selector::Selector;
 use serfdom_discovery::service::SERVICE_TAG;
 use serfdom_discovery::service::announcement::Announcement;
-use serfdom_support::confirmation::Unconfirmed;
+use serfdom_support::confirmation::reason_to_wait;
 
 use crate::outages::Outages;
 use crate::query::{
@@ -47,8 +47,8 @@ enum Values {
     Node(Serf),
     /// All values of the node at one time, sorted by key.
     Listed(Result<Arc<[SharedValue]>, StateError>),
-    /// The node could read only its data directory, whose values may be outdated.
-    Unconfirmed(Unconfirmed),
+    /// The node could read only its data directory, whose values may be outdated. The text says what it waits for.
+    Unconfirmed(String),
     Copy(Arc<SharedState>),
 }
 
@@ -107,7 +107,7 @@ impl Snapshot {
     #[doc(hidden)]
     pub fn of_node(catalog: Arc<Catalog>, serf: Serf) -> Self {
         let services_error = check_services(&catalog).err();
-        let values = match Unconfirmed::of(&serf) {
+        let values = match reason_to_wait(&serf) {
             Some(wait) => Values::Unconfirmed(wait),
             None => Values::Node(serf),
         };
@@ -148,7 +148,7 @@ impl Snapshot {
             locality: self.locality().clone(),
             members,
             // Without any member, not even this node is verified yet.
-            awaits_join: self.catalog.awaits_join() || members == 0,
+            awaits_join: !self.catalog.knowledge().members.is_whole() || members == 0,
             has_stale_values: self.has_stale_values(),
         }
     }
@@ -196,7 +196,7 @@ impl Snapshot {
     /// Whether the agent has stopped waiting for its cluster, and serves the values that it has.
     pub(crate) fn has_stale_values(&self) -> bool {
         match &self.values {
-            Values::Node(_) | Values::Listed(_) => self.catalog.is_partial(),
+            Values::Node(_) | Values::Listed(_) => self.catalog.knowledge().services.is_unconfirmed(),
             Values::Copy(state) => state.is_possibly_stale && state.values.is_ok(),
             Values::Unconfirmed(_) => false,
         }
@@ -308,7 +308,7 @@ impl Values {
             Self::Listed(all) => {
                 Ok(from_key(&all.clone()?, key).first().filter(|it| it.key == key).map(text_of))
             }
-            Self::Unconfirmed(wait) => Err(AskError::Unavailable(wait.to_string())),
+            Self::Unconfirmed(wait) => Err(AskError::Unavailable(wait.clone())),
             Self::Copy(state) => Ok(state.values.clone()?.get(key).cloned()),
         }
     }
@@ -324,7 +324,7 @@ impl Values {
                 let values = from_key(&all, prefix).iter().take_while(|it| it.key.starts_with(prefix));
                 Ok(values.map(|value| (value.key.clone(), text_of(value))).collect_tree())
             }
-            Self::Unconfirmed(wait) => Err(AskError::Unavailable(wait.to_string())),
+            Self::Unconfirmed(wait) => Err(AskError::Unavailable(wait.clone())),
             Self::Copy(state) => {
                 let all = state.values.clone()?;
                 let selected = all.iter().filter(|(key, _)| key.starts_with(prefix));
@@ -353,7 +353,11 @@ fn read_pages(ask: &Asker, query: &Query, send: &mut dyn FnMut(Row)) -> Result<(
 
 /// Before the join, only a missing file is written. It gets the local services, as it gets the local member.
 fn check_services(catalog: &Catalog) -> Result<(), String> {
-    if catalog.readiness() == Readiness::HasMembers { Err(AWAITS_SERVICES.to_owned()) } else { Ok(()) }
+    if catalog.knowledge().phase() == Readiness::HasMembers {
+        Err(AWAITS_SERVICES.to_owned())
+    } else {
+        Ok(())
+    }
 }
 
 /// The announcements of all members. Errors of checks are left out, because their changes concern no template.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serfdom::StateError;
 use serfdom_client::remote::values::Change;
-use serfdom_client::remote::{CallError, send, values};
+use serfdom_client::remote::{CallError, if_supported, send, values};
 use serfdom_client::{Client, operations};
 use serfdom_discovery::locality::Locality;
 use serfdom_discovery::service::announcement::Announcement;
@@ -119,11 +119,7 @@ impl ValueCopy {
 
 /// Where the agent is. One that lacks the call has no site.
 async fn locality(client: &Client) -> Result<Arc<Locality>, CallError> {
-    match send::<GetLocality>(client, &()).await {
-        Err(CallError::Unsupported) => Ok(Arc::default()),
-        Err(error) if error.is_unknown_call() => Ok(Arc::default()),
-        result => result,
-    }
+    Ok(if_supported(send::<GetLocality>(client, &()).await)?.unwrap_or_default())
 }
 
 /// What the agent waits for. `None` if it serves its values, or it is of a version that does not report that.

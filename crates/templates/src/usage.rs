@@ -78,9 +78,10 @@ impl Usage {
     /// Whether the changes between two catalogs may change a result.
     pub fn differs_in(&self, old: &Catalog, new: &Catalog) -> bool {
         let used = self.lock();
+        let wholes = |it: &Catalog| [it.knowledge().members.is_whole(), it.knowledge().services.is_whole()];
         let differs_at = |slot| used.differs_on([old, new].map(|catalog| catalog.at(slot).map(Arc::as_ref)));
 
-        (old.awaits_join(), old.is_complete()) != (new.awaits_join(), new.is_complete())
+        wholes(old) != wholes(new)
             // `serf render` may wait for a second member before it has asked for anything.
             || (old.nodes().len() > 1) != (new.nodes().len() > 1)
             || old.locality() != new.locality()

@@ -81,7 +81,7 @@ impl Catalog {
         Self {
             local: catalog.local_name().to_owned(),
             entries: catalog.nodes().map(Entry::of_node).collect(),
-            awaits_join: catalog.awaits_join(),
+            awaits_join: !catalog.knowledge().members.is_whole(),
         }
     }
 

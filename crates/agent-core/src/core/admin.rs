@@ -6,7 +6,7 @@ use base64ct::{Base64, Encoding};
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::state::{Entry, SHARED_KEYS_MAX, Write};
 use serfdom::proto::serf::trust::Record;
-use serfdom::proto::serf::{Calls, Readiness};
+use serfdom::proto::serf::{Calls, Certainty, Readiness};
 use serfdom::trust::TrustError;
 use serfdom::{Error, Failure, Name, Status};
 use serfdom_client::remote::trust::{Added, Publication};
@@ -93,7 +93,7 @@ impl Core {
     pub(crate) async fn export_records(&self) -> Result<Vec<String>, ValueError> {
         // A backup without the revocations would look like a good one.
         if self.serf.wait_for_readiness(Readiness::HasState).await < Readiness::HasState
-            && !self.serf.values().status().is_possibly_stale
+            && self.serf.knowledge().values != Certainty::PossiblyStale
         {
             return Err(invalid(
                 "the agent has not caught up with its cluster, so it may lack records; try again later",

@@ -1,19 +1,22 @@
-//! Lists the checks and drains of members. It reads the member states directly: the catalog would keep its memory
-//! after the request, and does not exist before the join.
+//! Lists the checks and drains of members.
 
-use serfdom::proto::vec_map::VecMap;
+use std::sync::Arc;
+
+use serfdom::proto::vec_map::VecSet;
 use serfdom::{Member, Name, Status};
 use serfdom_client::remote::health::{HealthItem, HealthStatus};
-use serfdom_discovery::health::verdict_of_meta;
+use serfdom_discovery::catalog::survey::Survey;
 use serfdom_discovery::node::Node;
-use serfdom_discovery::service::announcement::{AnnouncedState, Announcement, is_allowed};
+use serfdom_discovery::service::announcement::{Announcement, is_allowed};
+use serfdom_support::task::unblock;
 use serfdom_support::text::quote;
+use tokio::task::JoinError;
 
 use super::Core;
 use super::trust::with_signed_tags;
-use crate::history::{CheckErrors, History};
+use crate::history::CheckErrors;
 use crate::model::health_item::health_items;
-use crate::model::trust::{announced_state, with_role};
+use crate::model::trust::announced_state;
 
 /// The agent has no checks of a member.
 #[derive(Debug, thiserror::Error)]
@@ -37,68 +40,58 @@ impl Core {
             return Err(NoHealth::Gone(name, member.status));
         }
 
-        if name == *self.name() {
-            let announcement = self.local.announcement();
-            if errors == CheckErrors::Included {
-                return Ok(local_items(&member, announcement, &self.history));
+        let node = if name == *self.name() {
+            node_of(&member, self.own_announcement(errors))
+        } else {
+            let state = announced_state(&self.serf, &name).unwrap_or_default();
+            node_of(&with_signed_tags(&self.serf, &member), state.decode())
+        };
+        Ok(node.as_ref().map(health_items).unwrap_or_default())
+    }
+
+    /// The failing checks and the drains of the live members, sorted by member.
+    pub(crate) async fn health_problems(
+        self: Arc<Self>,
+        errors: CheckErrors,
+    ) -> Result<Vec<HealthItem>, JoinError> {
+        let catalog = self.catalog.current().await;
+        unblock(move || {
+            let nodes = self.affected(&self.catalog.survey(&catalog), errors);
+            let items = nodes.iter().flat_map(|node| health_items(node));
+            items.filter(|item| item.status().is_some_and(HealthStatus::is_problem)).collect()
+        })
+        .await
+    }
+
+    /// The affected members of a survey that are listed as alive. This node's own state is newer than its announcement.
+    pub(super) fn affected(&self, survey: &Survey, errors: CheckErrors) -> Vec<Arc<Node>> {
+        let silent: VecSet<_> = self.serf.silent_members().into_iter().map(|member| member.name).collect();
+        let mut nodes = survey.affected.clone();
+        nodes.retain(|node| node.id != *self.name() && !silent.contains(&node.id));
+
+        let (mut announcement, role) = (self.own_announcement(errors), self.own_role());
+        announcement.services.retain(|service| is_allowed(&service.name, role.as_ref()));
+        let own = self.serf.local_member().and_then(|member| node_of(&member, announcement));
+        if let Some(own) = own.filter(|own| own.is_alive() && own.is_affected()) {
+            nodes.insert(nodes.partition_point(|node| node.name < own.name), Arc::new(own));
+        }
+        nodes
+    }
+
+    /// The errors of this node's own checks can have the output of their commands.
+    fn own_announcement(&self, errors: CheckErrors) -> Announcement {
+        let mut announcement = self.local.announcement();
+        for check in
+            announcement.node_checks.iter_mut().filter(|it| it.is_failing && errors == CheckErrors::Included)
+        {
+            if let Some(error) = self.history.check_error(&check.name) {
+                check.error = error;
             }
-            return Ok(items(&member, announcement));
         }
-        let state = announced_state(&self.serf, &name).unwrap_or_default();
-        Ok(items(&with_signed_tags(&self.serf, &member), state.decode()))
-    }
-
-    /// Returns a function that lists the failing checks and the drains of the live members, sorted by member. It
-    /// decodes all member states, so another thread should call it.
-    pub(crate) fn health_problems(&self, errors: CheckErrors) -> impl FnOnce() -> Vec<HealthItem> + use<> {
-        let local = self.name().clone();
-        let mut own = self.health_of(None, errors).unwrap_or_default();
-        let role = self.own_role();
-        own.retain(|item| item.service.as_ref().is_none_or(|name| is_allowed(name, role.as_ref())));
-
-        let members = self.members();
-        // Until the node has the states of its cluster, the tags count alone.
-        let mut states = VecMap::new();
-        for (member, state) in self.serf.member_states().list().unwrap_or_default() {
-            states.extend(with_role(&self.serf, &member.name, state).map(|state| (member.name, state)));
-        }
-
-        move || {
-            let mut problems = Vec::new();
-            for member in members.iter().filter(|member| member.status == Status::Alive) {
-                let all = if member.name == local {
-                    std::mem::take(&mut own)
-                } else {
-                    items_if_affected(member, states.get(&member.name))
-                };
-                problems.extend(
-                    all.into_iter().filter(|item| item.status().is_some_and(HealthStatus::is_problem)),
-                );
-            }
-            problems
-        }
+        announcement
     }
 }
 
-/// The items of a member, or none if all is well. That saves decoding the tags of most members.
-fn items_if_affected(member: &Member, state: Option<&AnnouncedState>) -> Vec<HealthItem> {
-    let announcement = state.map(AnnouncedState::decode).unwrap_or_default();
-
-    let verdict = verdict_of_meta(member) | announcement.verdict();
-    if verdict.is_empty() { Vec::new() } else { items(member, announcement) }
-}
-
-/// The errors of this node's own checks have the output of their commands.
-fn local_items(member: &Member, mut announcement: Announcement, history: &History) -> Vec<HealthItem> {
-    for check in announcement.node_checks.iter_mut().filter(|check| check.is_failing) {
-        if let Some(error) = history.check_error(&check.name) {
-            check.error = error;
-        }
-    }
-    items(member, announcement)
-}
-
-fn items(member: &Member, announcement: Announcement) -> Vec<HealthItem> {
-    let Some(node) = Node::of(member) else { return Vec::new() };
-    health_items(&node.with_announcement(announcement), member.addr.to_string())
+fn node_of(member: &Member, announcement: Announcement) -> Option<Node> {
+    Some(Node::of(member)?.with_announcement(announcement))
 }

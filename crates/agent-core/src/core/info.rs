@@ -6,7 +6,7 @@ use serfdom::Serf;
 use serfdom::proto::vec_map::VecMap;
 use serfdom_config::handlers::EventHandlers;
 use serfdom_proto::wire::tags;
-use serfdom_support::confirmation::{UNCONFIRMED_KEY, Unconfirmed};
+use serfdom_support::confirmation::{UNCONFIRMED_KEY, reason_to_wait};
 use serfdom_support::shell::program;
 
 /// Names and values about one subject. They are bytes, because names and tags need not be UTF-8.
@@ -89,7 +89,7 @@ fn node(serf: &Serf) -> Section {
     }
 
     // An agent that is not behind has exactly the keys of HashiCorp's agent.
-    if let Some(wait) = Unconfirmed::of(serf) {
+    if let Some(wait) = reason_to_wait(serf) {
         section.add(UNCONFIRMED_KEY, wait);
     }
     if let Some(lag) = serf.values().status().lag {

@@ -43,7 +43,7 @@ impl Core {
 
         self.catalog().settled().await;
         let catalog = self.catalog().listed();
-        if catalog.awaits_join() {
+        if !catalog.knowledge().members.is_whole() {
             return Err(NoChoice::AwaitsJoin);
         }
 

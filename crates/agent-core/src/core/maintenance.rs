@@ -10,6 +10,7 @@ use serfdom::proto::trees::CollectTree;
 use serfdom::trust::Right;
 use serfdom::{Name, RequestError, Status, Tags};
 use serfdom_client::remote::maintenance::{AgentStatus, AppliedWeight, ErrorKind, MaintenanceError};
+use serfdom_client::remote::reload::ReloadReport;
 use serfdom_client::remote::wire::{
     DRAIN_TIMEOUT, MemberDrain, MemberWeight, RESTART_TIMEOUT, RestartRequest, STATUS_TIMEOUT, UNKNOWN_CALL,
     name,
@@ -20,6 +21,7 @@ use serfdom_discovery::history::entry::Change;
 use serfdom_discovery::local::error::RegistryError;
 use serfdom_discovery::local::replies::Changed;
 use serfdom_discovery::maintenance::{disabled, service_error, validate_reason, with_sender};
+use serfdom_discovery::problems::reported::HIDDEN;
 use serfdom_support::text::{logged_name, lossy};
 
 use super::local::error::TagsError;
@@ -43,6 +45,20 @@ impl Core {
         match self.other_member(member) {
             Some(member) => self.pass_on(&member, name::MAINTENANCE_RESTART, request, RESTART_TIMEOUT).await,
             None => self.restart_own_run(request, "this machine").await,
+        }
+    }
+
+    pub(crate) async fn reload_member(&self, member: Option<&str>) -> Result<ReloadReport> {
+        match self.other_member(member) {
+            Some(member) if self.serf.member(&member).is_some_and(|it| !it.accepts_calls()) => {
+                Err(unsupported(&member))
+            }
+            Some(member) => self.pass_on(&member, name::MAINTENANCE_RELOAD, &(), DRAIN_TIMEOUT).await,
+            None => self
+                .reloads
+                .request()
+                .await
+                .map_err(|error| MaintenanceError::new(ErrorKind::Rejected, error)),
         }
     }
 
@@ -130,6 +146,23 @@ impl Core {
     pub(crate) async fn restart_for_peer(&self, sender: &Name, request: &RestartRequest) -> Result<()> {
         self.require_remote_maintenance()?;
         self.restart_own_run(request, &logged_name(sender.as_bytes())).await
+    }
+
+    /// Errors and warnings can quote the files, so they stay on this machine.
+    pub(crate) async fn reload_for_peer(&self, sender: &Name) -> Result<ReloadReport> {
+        self.require_remote_maintenance()?;
+        log::info!(target: "agent", "a member has requested a reload: from={}", logged_name(sender.as_bytes()));
+
+        let mut report = self
+            .reloads
+            .request()
+            .await
+            .map_err(|error| MaintenanceError::new(ErrorKind::Rejected, error))?;
+        for texts in [&mut report.errors, &mut report.next_start_errors, &mut report.warnings] {
+            texts.truncate(1);
+            texts.fill(HIDDEN.to_owned());
+        }
+        Ok(report)
     }
 
     pub(crate) async fn drain_for_peer(&self, sender: &Name, drain: &MemberDrain) -> Result<Option<String>> {

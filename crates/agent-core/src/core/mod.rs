@@ -17,7 +17,6 @@ pub mod leave;
 pub mod local;
 pub(crate) mod maintenance;
 pub mod member_filter;
-mod metrics;
 pub mod peers;
 mod problems;
 pub mod queries;
@@ -39,7 +38,7 @@ use std::sync::Arc;
 use log::Level;
 use serfdom::internal::rotation::participant::Participant;
 use serfdom::{Condition, Coordinate, Events, Member, Name, NodeState, QueryResponses, Serf};
-use serfdom_client::message::{DoctorResponse, HistoryResponse};
+use serfdom_client::message::HistoryResponse;
 use serfdom_config::Config;
 use serfdom_config::handlers::EventHandlers;
 use serfdom_config::seeds::JoinList;
@@ -68,7 +67,6 @@ use self::rendering::{NamedTemplates, RenderError};
 use self::restart::Restarts;
 use self::tokens::Tokens;
 use self::values::ValueStore;
-use crate::doctor;
 use crate::doctor::Doctor;
 use crate::history::{CheckErrors, DepartureRules, History, Reader, ServiceAction, UnknownMember};
 use crate::telemetry::Telemetry;
@@ -224,18 +222,6 @@ impl Core {
     pub(crate) fn watch_log(&self, level: Level) -> Result<Watch, NoLog> {
         let log = self.log.as_ref().ok_or(NoLog)?;
         Ok(log.watch(level))
-    }
-
-    /// Examines one address, or the members if it is empty. Also reports recent faults of the local node.
-    pub(crate) async fn diagnose(&self, address: &str) -> DoctorResponse {
-        let doctor = self.doctor.lock().await;
-
-        self.examine_disk(true).await;
-        let (locality, observations) = (self.catalog.locality(), self.observations());
-
-        // Boxed, because each caller would otherwise reserve the memory for all probes.
-        Box::pin(doctor::examine(&doctor, &self.serf, &self.telemetry, &locality, address, observations))
-            .await
     }
 
     // Members

@@ -1,8 +1,8 @@
 //! Whether clients may trust the agent: for `/readyz` and the service manager.
 
 use serfdom::NodeState;
-use serfdom::proto::serf::Readiness;
-use serfdom_support::confirmation::{WAYS_OUT, exchanges_state};
+use serfdom::proto::serf::Certainty;
+use serfdom_support::confirmation::WAYS_OUT;
 
 use super::Core;
 
@@ -40,30 +40,21 @@ impl Core {
             return Err(NotReady::Stopping);
         }
 
-        let values = self.serf.values().status();
-        let gauges = self.serf.stats().gauges;
+        let (knowledge, gauges) = (self.serf.knowledge(), self.serf.stats().gauges);
+        let is_apart = self.serf.values().status().is_apart;
         // A new machine that has found no cluster has nothing to go on with.
-        let has_had_cluster = values.is_confirmed || values.is_possibly_stale || gauges.absent > 0;
-        if gauges.possibly_stale && has_had_cluster && !values.is_apart {
-            return Ok(());
-        }
+        let has_had_cluster =
+            matches!(knowledge.values, Certainty::Confirmed | Certainty::PossiblyStale) || gauges.absent > 0;
 
-        let phase = self.serf.readiness();
-        match phase {
-            Readiness::Joining => return Err(NotReady::NotJoined),
-            Readiness::Settling => return Err(NotReady::Settling),
-            _ if !exchanges_state(&self.serf) => return Ok(()),
-            _ => {}
-        }
-
-        if values.is_apart {
-            Err(NotReady::Apart)
-        } else if !values.is_confirmed {
-            Err(NotReady::Unconfirmed)
-        } else if phase < Readiness::HasState {
-            Err(NotReady::NoMemberStates)
-        } else {
-            Ok(())
+        match (knowledge.members, knowledge.values) {
+            _ if gauges.possibly_stale && has_had_cluster && !is_apart => Ok(()),
+            (Certainty::Settling, _) => Err(NotReady::Settling),
+            (members, _) if !members.is_whole() => Err(NotReady::NotJoined),
+            (_, Certainty::NotExchanged) => Ok(()),
+            _ if is_apart => Err(NotReady::Apart),
+            (_, Certainty::Confirmed) if knowledge.services.is_whole() => Ok(()),
+            (_, Certainty::Confirmed) => Err(NotReady::NoMemberStates),
+            _ => Err(NotReady::Unconfirmed),
         }
     }
 }

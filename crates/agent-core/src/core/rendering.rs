@@ -49,7 +49,7 @@ impl NamedTemplates {
         }
         let wanted =
             if template.may_use_services() { Readiness::HasMemberStates } else { Readiness::HasMembers };
-        catalog.complete(wanted).await?;
+        catalog.require(wanted).await?;
 
         // A rendering cannot be cancelled. The task keeps the lock even if the client disconnects.
         let guard = self.rendering.clone().lock_owned().await;

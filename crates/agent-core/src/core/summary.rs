@@ -5,7 +5,7 @@ use std::mem::discriminant;
 
 use serde::Serialize;
 use serfdom::Serf;
-use serfdom::proto::serf::Readiness;
+use serfdom::proto::serf::Certainty;
 use serfdom_templates::failures::Step;
 use utoipa::ToSchema;
 
@@ -62,12 +62,9 @@ impl Core {
             (true, false) => "partial",
             (true, true) => "enforced",
         };
-        let awaits = match self.serf.readiness() {
-            Readiness::Joining | Readiness::Settling => Some("members"),
-            Readiness::HasMembers => Some("services"),
-            _ => None,
-        };
-        let values = self.serf.values().status();
+        let knowledge = self.serf.knowledge();
+        let parts = [("members", knowledge.members), ("services", knowledge.services)];
+        let awaits = parts.into_iter().find(|(_, certainty)| !certainty.is_whole()).map(|(name, _)| name);
         let failures = self.template_failures.by_file().into_iter();
 
         Summary {
@@ -82,8 +79,8 @@ impl Core {
             lost_sites: self.serf.lost_sites(),
             members_revision: format!("{:x}", hash_members(&self.serf)),
             values_revision: self.values.version().number().to_string(),
-            values_confirmed: values.is_confirmed,
-            values_lag_seconds: values.lag.map(|lag| lag.as_secs()),
+            values_confirmed: knowledge.values == Certainty::Confirmed,
+            values_lag_seconds: self.serf.values().status().lag.map(|lag| lag.as_secs()),
             failing_templates: failures.map(|(file, step)| FailingTemplate { file, step }).collect(),
         }
     }

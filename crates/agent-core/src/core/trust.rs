@@ -5,7 +5,7 @@ use std::iter;
 
 use base64ct::{Base64, Encoding};
 use serfdom::proto::serf::trust::covers_name;
-use serfdom::proto::serf::{PROTOCOL_VERSION_MAX, Readiness};
+use serfdom::proto::serf::{Certainty, PROTOCOL_VERSION_MAX, Readiness};
 use serfdom::proto::trees::{CollectTree, sort_by};
 use serfdom::proto::wire::tags::encode_pairs;
 use serfdom::trust::{Right, Role, TrustError};
@@ -15,12 +15,13 @@ use serfdom_client::remote::trust::{
 };
 use serfdom_client::remote::wire::name;
 use serfdom_config::Config;
+use serfdom_discovery::problems::roles::is_finished;
 use serfdom_support::confirmation::unlisted_absent;
 use serfdom_support::text::lossy;
 
 use super::admin::CONFIRMATION_TIMEOUT;
 use super::{Core, peers};
-use crate::model::trust::{auditing, is_finished, key_fingerprints};
+use crate::model::trust::{auditing, key_fingerprints};
 
 pub const INVITE_ANEW: &str =
     "get a new invitation with `serf invite`, and start with an empty data directory";
@@ -102,7 +103,7 @@ impl Core {
         overview.node = lossy(self.name().as_bytes());
         overview.is_cut_off = self.serf.stats().gauges.cut_off;
         overview.expired = self.serf.expired_members().iter().map(|name| lossy(name.as_bytes())).collect();
-        overview.possibly_stale = self.serf.values().status().is_possibly_stale;
+        overview.possibly_stale = self.serf.knowledge().values == Certainty::PossiblyStale;
         overview.key_fingerprints = key_fingerprints(&self.serf, &status.intents);
         overview.auditing = auditing(&self.serf, status).map(|name| lossy(name.as_bytes())).collect();
 

@@ -1,14 +1,9 @@
 //! `serf doctor`: probes peers, and names the faults that keep nodes from forming a cluster. A running agent uses its
 //! current keys and members. [`examine_without_agent`] uses a configuration, for an agent that does not start.
 
-pub(crate) mod known;
 pub mod original;
 mod probe;
-mod sites;
 mod sources;
-pub(crate) mod templates;
-mod trust;
-mod values;
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind::ConnectionRefused;
@@ -22,22 +17,19 @@ use serfdom::proto::vec_map::{VecMap, VecSet};
 use serfdom::transport::advertise::interfaces;
 use serfdom::{Address, Peer, Serf, Status};
 use serfdom_client::message::{DoctorResponse, Finding};
-use serfdom_client::remote::problems::{Problem, Severity};
+use serfdom_client::remote::problems::Problem;
 use serfdom_config::address::resolve;
 use serfdom_config::seeds::JoinList;
 use serfdom_config::{Config, HostNames};
-use serfdom_discovery::locality::Locality;
+use serfdom_discovery::locality::SITE_TAG;
+use serfdom_discovery::problems::probes::Fault;
 use serfdom_proto::wire::Malformed::{EncryptionNotConfigured, EncryptionRequired, NoMatchingKey};
 use serfdom_support::task::unblock;
 use serfdom_support::text::logged_name;
 use tokio::sync::watch;
 
-use self::known::Observations;
 use self::probe::TcpFailure::{Closed, Connect, Silent, Unreadable};
 use self::probe::{Prober, TcpFailure};
-use self::sites::SiteReport;
-use crate::problems::Fault;
-use crate::telemetry::Telemetry;
 
 /// Maximum number of live members, of failed members and of addresses in one run. All are probed at the same time.
 const PEERS_MAX: usize = 32;
@@ -99,73 +91,42 @@ pub async fn examine_without_agent(config: &Config, address: &str) -> DoctorResp
     doctor.examine(address).await
 }
 
-/// Examines one address, or the members if it is empty. Also reports faults of the local node, the values and the sites.
-pub(crate) async fn examine(
-    configured: &Doctor,
-    serf: &Serf,
-    telemetry: &Telemetry,
-    locality: &Locality,
-    address: &str,
-    observations: Observations,
-) -> DoctorResponse {
-    let members = serf.members();
+/// Probes one address, or the members if it is empty.
+pub(crate) async fn examine(configured: &Doctor, serf: &Serf, address: &str) -> DoctorResponse {
+    // Without an address every probe fails, and would blame a healthy peer.
+    if serf.lost_address().is_some() {
+        return DoctorResponse::default();
+    }
+
+    let (members, lost_sites) = (serf.members(), serf.lost_sites());
     let [live, failed] = [Status::Alive, Status::Failed].map(|status| {
         let members = members.iter().filter(|member| member.status == status);
         members.filter_map(|member| Node::new(member.name.as_bytes(), &member.addr)).collect()
     });
-    let mut sites = SiteReport::default();
-    if address.is_empty() {
-        sites = SiteReport::of(locality, &members, &serf.lost_sites());
-    }
+    let lost = members
+        .iter()
+        .filter(|it| it.tag(SITE_TAG).is_some_and(|site| lost_sites.contains(&site.to_ascii_lowercase())));
+    let lost = lost.map(|member| member.name.as_bytes().to_vec()).collect();
 
-    let mut doctor =
-        Doctor { failed, lost: sites.lost_members, serf: Some(serf.clone()), ..configured.clone() };
+    let mut doctor = Doctor { failed, lost, serf: Some(serf.clone()), ..configured.clone() };
     doctor.prober.bind = serf.local_addr();
     doctor.prober.gossip.keys = serf.keys().local();
     doctor.set_members(live);
-    // Without an address every probe fails, and would blame a healthy peer.
-    let mut report = match serf.lost_address() {
-        Some(_) => DoctorResponse { examined: 0, findings: Vec::new(), skipped: 0 },
-        None => doctor.examine(address).await,
-    };
-    let mut faults = known::of_node(serf, telemetry, &observations);
+    let mut report = doctor.examine(address).await;
+
     // Any fault of a peer explains it better.
     if serf.stats().gauges.awaits_state
         && address.is_empty()
         && report.findings.is_empty()
         && !doctor.members.is_empty()
     {
-        faults.push(Fault::AwaitsState);
+        report.findings.push(finding(&Fault::AwaitsState, &doctor.local.name, doctor.local.address));
     }
-
-    faults.extend(sites.faults);
-    report.findings.extend(sites.findings.iter().map(Problem::finding));
-
-    if address.is_empty() {
-        faults.extend(values::unconfirmed(serf).await);
-    }
-
-    // Released scripts take each finding for a failure. And the probes explain a failed join better.
-    let is_finding = |fault: &Fault| match fault {
-        Fault::DataDir { .. } => true,
-        Fault::JoinFailing { .. } => false,
-        _ => address.is_empty() && fault.severity() == Severity::Error,
-    };
-    faults.extend(observations.reported.into_iter().filter(is_finding));
-
-    let (own, of_members) = known::of_cluster(serf, &members, observations.flapping);
-    faults.extend(own);
-    for (name, fault) in of_members {
-        let Some(member) = serf.member(name.clone()) else { continue };
-        let place = member.addr.to_string();
-        if address.is_empty() || address == place || address.as_bytes() == name.as_bytes() {
-            report.findings.push(fault.finding(name.as_bytes(), place));
-        }
-    }
-
-    let Node { name, address } = &doctor.local;
-    report.findings.splice(0..0, faults.iter().map(|fault| fault.finding(name, address)));
     report
+}
+
+fn finding(fault: &Fault, node: &[u8], address: impl ToString) -> Finding {
+    Finding { node: node.into(), ..Problem::from(fault.problem().at("", address)).finding() }
 }
 
 /// Chooses at most [`PEERS_MAX`] nodes at random, so that repeated runs cover a large cluster.
@@ -246,7 +207,7 @@ impl Doctor {
             if has_answered && self.is_still_failed(peer) {
                 faults.push(Fault::FailedButAnswers);
             }
-            findings.extend(faults.iter().map(|fault| fault.finding(&peer.name, peer.address)));
+            findings.extend(faults.iter().map(|fault| finding(fault, &peer.name, peer.address)));
         }
         sort_by(&mut findings, |a, b| (&a.node, &a.address).cmp(&(&b.node, &b.address)));
         DoctorResponse { examined: peers.len() as u64, findings, skipped }
@@ -281,7 +242,7 @@ impl Doctor {
         let (host, port) = (text.rsplit('/').next().unwrap_or_default().to_owned(), self.prober.bind.port());
         let found = unblock(move || resolve(&host, Some(port), HostNames::Resolve)).await;
         let found = found.map_or_else(|panic| Err(panic.to_string()), |it| it.map_err(|e| e.to_string()));
-        let address = found.map_err(|error| Fault::InvalidAddress { error }.finding(b"", text))?;
+        let address = found.map_err(|error| finding(&Fault::InvalidAddress { error }, b"", text))?;
         Ok(self.member_at(address).cloned().unwrap_or(Node { name: Vec::new(), address }))
     }
 

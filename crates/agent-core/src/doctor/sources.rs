@@ -7,7 +7,7 @@ use serfdom::SeedSource;
 use serfdom_client::message::Finding;
 use serfdom_config::seeds::{JoinList, Source};
 
-use crate::problems::Fault;
+use super::{Fault, finding};
 
 /// How long the failure of a command is reported on a node with peers. Such a node seldom runs it again.
 const REPORTED_FOR: Duration = Duration::from_secs(5 * 60);
@@ -22,7 +22,7 @@ pub(super) async fn addresses(list: &JoinList, is_needed: bool) -> (Vec<String>,
     for (source, result) in list.sources().iter().zip(results) {
         match result {
             Ok(listed) => addresses.extend(listed),
-            Err(fault) => findings.push(fault.finding(b"", source.name())),
+            Err(fault) => findings.push(finding(&fault, b"", source.name())),
         }
     }
     (addresses, findings)

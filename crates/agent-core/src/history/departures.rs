@@ -15,10 +15,8 @@ use serfdom_discovery::node::Node;
 use super::{History, State};
 
 /// An entry keeps this many names of services, with this many bytes together.
-const NAMES_MAX: usize = 128;
+pub(super) const NAMES_MAX: usize = 128;
 const BYTES_MAX: usize = 2048;
-/// The longest name of a service.
-const NAME_BYTES_MAX: usize = 255;
 
 /// The settings of the node that concern departures.
 #[derive(Clone, Copy)]
@@ -31,31 +29,6 @@ pub(crate) struct DepartureRules {
 impl History {
     pub(crate) fn set_departure_rules(&self, rules: DepartureRules) {
         self.state().departure_rules = rules;
-    }
-
-    /// The services that members had when they left, each in lower case and with its member. The latest is first.
-    pub(crate) fn departed_services(&self) -> Vec<(String, Name)> {
-        self.missed_services(Topic::Membership)
-    }
-
-    /// Like [`Self::departed_services`], for those that members have lost.
-    pub(crate) fn lost_services(&self) -> Vec<(String, Name)> {
-        self.missed_services(Topic::Prune)
-    }
-
-    fn missed_services(&self, topic: Topic) -> Vec<(String, Name)> {
-        let state = self.state();
-        let is_current = |entry: &&Entry| {
-            !entry.services.is_empty()
-                && entry.time.elapsed().unwrap_or_default() < state.departure_rules.lifetime
-        };
-
-        let (mut seen, mut departed) = (BTreeSet::new(), Vec::new());
-        for entry in state.queues.of_topic(topic).rev().filter(is_current) {
-            let names = entry.services.iter().filter(|name| seen.insert(name.as_str()));
-            departed.extend(names.map(|name| (name.clone(), entry.subject.node.clone())));
-        }
-        departed
     }
 
     /// Whether the member has left with services.
@@ -156,11 +129,6 @@ pub(super) fn limited(names: impl IntoIterator<Item = String>) -> Vec<String> {
         bytes <= BYTES_MAX
     };
     names.into_iter().take(NAMES_MAX).take_while(fits).collect()
-}
-
-/// Whether [`limited`] may have left names out of this list.
-pub(super) fn is_full(names: &[String]) -> bool {
-    names.len() >= NAMES_MAX || names.iter().map(String::len).sum::<usize>() + NAME_BYTES_MAX > BYTES_MAX
 }
 
 fn tagged_service(member: &Member) -> Option<String> {

@@ -1,79 +1,55 @@
 //! The registered services that vanish although nobody has deregistered them: `remove_after` removes one, or its agent
 //! returns without its data directory.
 //!
-//! In the state of a member, that looks like any other removal. So an agent also announces the names that its clients
-//! have registered and deregistered, in one record. A name that leaves the first list without entering the second is lost.
-//! The second list only has the latest names, so while it is full, a missing name proves nothing.
+//! In the state of a member, that looks like any other removal. So an agent has a record for each name that its clients have
+//! registered, which it marks when the service expires. It also announces the origin of its history, which lasts as long as
+//! its registrations do. A name that goes while the origin stays was deregistered.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use serfdom::Name;
-use serfdom::proto::trees::CollectTree;
+use serfdom::proto::vec_map::VecSet;
 use serfdom::trust::Right;
 use serfdom_discovery::history::entry::{Change, Entry, Topic, shortened};
-use serfdom_discovery::service::announcement::{AnnouncedState, REGISTRY_KEY};
+use serfdom_discovery::service::announcement::{AnnouncedState, NAME_PREFIX};
 use serfdom_support::text::printable;
 
-use super::departures::{is_full, limited};
+use super::departures::{NAMES_MAX, limited};
 use super::{History, State};
 
-/// Both lists fit, with their quotes and commas.
-const RECORD_BYTES_MAX: usize = 8192;
+const REGISTERED: &[u8] = b"true";
+const EXPIRED: &[u8] = b"false";
 
-/// All names are in lower case.
-#[derive(Default, Deserialize, Serialize)]
-#[serde(default)]
-struct Record {
-    registered: Vec<String>,
-    retired: Vec<String>,
-}
-
-/// The source of this agent's record.
+/// The source of this agent's records. All names are in lower case.
 #[derive(Default)]
 pub(super) struct Registry {
     /// By ID.
     names: BTreeMap<String, String>,
     /// The latest first.
-    retired: Vec<String>,
-    /// Whether this run has had a registered service.
-    is_used: bool,
+    expired: Vec<String>,
+    /// Whether a peer may know a name, also from an earlier run.
+    pub(super) is_used: bool,
+}
+
+/// A name that a member has announced as registered.
+pub(super) struct Watched {
+    name: String,
+    origin: Option<u64>,
+    is_lost: bool,
 }
 
 impl Registry {
-    /// A peer may not have heard of a deregistration before the restart. `entries` has the oldest first.
-    pub(super) fn of(entries: &[Entry], local: &Name) -> Self {
-        let local = shortened(local);
+    /// By key. The origin has the empty name.
+    pub(super) fn records(&self, origin: u64) -> BTreeMap<String, Vec<u8>> {
+        let registered = limited(self.names.values().cloned().collect::<VecSet<_>>());
 
-        let mut registry = Self::default();
-        for entry in entries.iter().filter(|entry| entry.subject.node == local) {
-            registry.follow(entry);
+        let mut records = BTreeMap::new();
+        for (names, record) in [(&self.expired, EXPIRED), (&registered, REGISTERED)] {
+            records.extend(names.iter().map(|name| (format!("{NAME_PREFIX}{name}"), record.to_vec())));
         }
-        registry
-    }
-
-    /// Takes a deregistration or a loss of an earlier run.
-    pub(super) fn follow(&mut self, entry: &Entry) {
-        match (entry.change, &entry.service) {
-            (Change::ServiceDeregistered, Some(name)) => self.retire(name.to_string().to_ascii_lowercase()),
-            _ => self.retired.retain(|name| !entry.services.contains(name)),
-        }
-    }
-
-    fn retire(&mut self, name: String) {
-        self.retired.retain(|other| *other != name);
-        self.retired.insert(0, name);
-        self.retired = limited(std::mem::take(&mut self.retired));
-    }
-
-    pub(super) fn record(&self) -> Option<Vec<u8>> {
-        let registered: BTreeSet<&String> = self.names.values().collect_tree();
-        let retired = self.retired.iter().filter(|name| !registered.contains(name)).cloned().collect();
-        let record = Record { registered: limited(registered.into_iter().cloned()), retired };
-
-        let is_needed = self.is_used || !record.retired.is_empty();
-        is_needed.then(|| serde_json::to_vec(&record).expect("all keys are strings"))
+        records.extend(self.is_used.then(|| (NAME_PREFIX.to_owned(), origin.to_string().into_bytes())));
+        records
     }
 }
 
@@ -87,7 +63,7 @@ impl History {
         }
 
         if let Some(old) = registry.names.remove(id) {
-            registry.retire(old);
+            registry.expired.retain(|other| *other != old);
         }
         registry.names.extend(name.map(|name| (id.to_owned(), name)));
         registry.is_used = true;
@@ -98,50 +74,57 @@ impl History {
     pub(crate) fn set_expired(&self, id: &str) {
         let mut state = self.state();
         if let Some(name) = state.registry.names.remove(id) {
-            state.registry.retired.retain(|other| *other != name);
+            let others = state.registry.expired.iter().filter(|other| **other != name).cloned();
+            state.registry.expired = limited([name.clone()].into_iter().chain(others));
             state.update_after(Duration::ZERO);
         }
     }
 }
 
 impl State {
-    /// Whether the member's record will tell if the removal of this service is on purpose.
+    /// Whether the member's records will tell if the removal of this service is on purpose.
     pub(super) fn is_registered(&self, node: &Name, service: &str) -> bool {
-        self.registered.get(node).is_some_and(|names| names.contains(&service.to_ascii_lowercase()))
+        self.registered
+            .get(node)
+            .is_some_and(|all| all.iter().any(|it| it.name.eq_ignore_ascii_case(service)))
     }
 
     /// Must be called after the entries for this state are recorded.
     pub(super) fn follow_registry(&mut self, node: &Name, state: &AnnouncedState) {
-        let record = read(state);
-        let has_record = record.is_some();
-        let Record { mut registered, retired } = record.unwrap_or_default();
-
-        let mut missing = self.registered.remove(node).unwrap_or_default();
-        missing.retain(|name| !registered.contains(name));
-        for name in Vec::from_iter(missing.extract_if(.., |name| retired.contains(name))) {
-            self.retire(&name);
+        let origin = state.named_record("").and_then(|record| serde_json::from_slice(record).ok());
+        let is_valid = |name: &&str| printable(name) == *name && state.allows(Right::Service, name);
+        let registered = limited(state.names_with(REGISTERED).filter(is_valid).map(str::to_owned));
+        if !registered.is_empty() {
+            self.end_losses(node, |name| registered.contains(name));
         }
 
-        // After a restart, the record can arrive later than the rest of the state.
-        if has_record {
-            self.end_losses(node, |name| registered.contains(name) || retired.contains(name));
-        }
+        let (mut kept, mut services) = (Vec::new(), None);
+        for mut watched in self.registered.remove(node).unwrap_or_default() {
+            let record = state.named_record(&watched.name);
+            if record == Some(REGISTERED) {
+                continue;
+            }
+            if record.is_none() && origin.is_some() && origin == watched.origin {
+                self.retire(&watched.name);
+                continue;
+            }
 
-        if is_full(&retired) {
-            missing.clear();
-        }
-        let services = if missing.is_empty() { Vec::new() } else { state.decode().services };
-        for name in missing {
-            if !services.iter().any(|service| service.name.eq_ignore_ascii_case(&name)) {
-                self.push(loss(node, name));
-            } else if has_record {
-                // The removal is still on its way. Without a record, the member may have gone back to an older release.
-                registered.push(name);
+            let services = services.get_or_insert_with(|| state.decode().services);
+            let is_listed = services.iter().any(|service| service.has_name(&watched.name));
+            if !is_listed && !std::mem::replace(&mut watched.is_lost, true) {
+                self.push(loss(node, watched.name.clone()));
+            }
+            // The records and the services arrive in either order. A listed service without any record means that the member
+            // has gone back to an older release.
+            if is_listed == origin.is_some() {
+                kept.push(watched);
             }
         }
 
-        if !registered.is_empty() {
-            self.registered.insert(node.clone(), limited(registered));
+        kept.truncate(NAMES_MAX);
+        kept.extend(registered.into_iter().map(|name| Watched { name, origin, is_lost: false }));
+        if !kept.is_empty() {
+            self.registered.insert(node.clone(), kept);
         }
     }
 
@@ -168,14 +151,4 @@ fn loss(node: &Name, service: String) -> Entry {
     let mut entry = Entry::new(node, Change::ServiceDeregistered, Topic::Prune);
     entry.subject.service_id = Some(shortened(&service.as_str().into()));
     Entry { services: vec![service], ..entry }
-}
-
-/// It leaves out the names that are unprintable or beyond the member's role.
-fn read(state: &AnnouncedState) -> Option<Record> {
-    let bytes = state.further_record(REGISTRY_KEY).filter(|bytes| bytes.len() <= RECORD_BYTES_MAX)?;
-    let Record { registered, retired } = serde_json::from_slice(bytes).ok()?;
-
-    let is_valid = |name: &String| printable(name) == *name && state.allows(Right::Service, name);
-    let admitted = |names: Vec<String>| limited(names.into_iter().filter(is_valid));
-    Some(Record { registered: admitted(registered), retired: admitted(retired) })
 }

@@ -37,12 +37,11 @@ use serfdom_discovery::history::announcements::{Announced, Comparison, compare, 
 use serfdom_discovery::history::entry::{
     Change, Entry, MemberChange, Subject, Topic, shortened, shortened_error, shortened_reason,
 };
-use serfdom_discovery::history::flaps;
-pub(crate) use serfdom_discovery::history::flaps::FLAP_WINDOW;
 use serfdom_discovery::history::queue::Queues;
 use serfdom_discovery::history::reports::merge_observations;
 use serfdom_discovery::history::restored::Restored;
 use serfdom_discovery::history::sites::Sites;
+use serfdom_discovery::problems::Facts;
 use serfdom_discovery::service::announcement::{AnnouncedState, Announcement};
 use serfdom_support::task::spawn;
 use serfdom_support::text::quote;
@@ -52,7 +51,7 @@ use tokio::time::sleep_until;
 
 pub(crate) use self::departures::DepartureRules;
 use self::file::HistoryFile;
-use self::losses::Registry;
+use self::losses::{Registry, Watched};
 pub use self::reader::Reader;
 use self::records::{entry_record, state_record};
 pub use self::stored::HandedHistory;
@@ -105,7 +104,7 @@ struct State {
     announced: VecMap<Name, Announced>,
     registry: Registry,
     /// The names of the registered services of each member, also while it is away.
-    registered: VecMap<Name, Vec<String>>,
+    registered: VecMap<Name, Vec<Watched>>,
     /// The stalled time of the node for which there are entries.
     stalled: Duration,
     token_requests: TokenRequests,
@@ -150,7 +149,11 @@ impl History {
         state.horizon = end.map_or(state.horizon, micros).min(state.horizon);
         state.restored = Restored::of(&entries, &state.local);
         state.sites = Sites::of(&entries);
-        state.registry = Registry::of(&entries, &state.local);
+        state.queues.origin = if earlier.origin == 0 { micros(SystemTime::now()) } else { earlier.origin };
+        // A peer may not have heard of a deregistration before the restart.
+        let local = shortened(&state.local);
+        state.registry.is_used =
+            entries.iter().any(|it| it.change == Change::ServiceDeregistered && it.subject.node == local);
         for entry in entries {
             state.position += 1;
             state.queues.push(Entry { position: state.position, ..entry });
@@ -270,7 +273,7 @@ impl History {
         for entry in state.restored.deregistrations(node) {
             // A crash can lose the entry of a deregistration.
             if *node == state.local {
-                state.registry.follow(&entry);
+                state.registry.is_used = true;
                 state.update_after(Duration::ZERO);
             }
             state.push(entry);
@@ -411,10 +414,10 @@ impl History {
         entries
     }
 
-    /// The members that flap, each with its number of outages within [`FLAP_WINDOW`].
-    pub(crate) fn flapping_members(&self) -> Vec<(Name, usize)> {
-        let topics = [Topic::Membership, Topic::Failure, Topic::Reachability, Topic::SiteMember];
-        flaps::flapping(&self.select(&|entry| topics.contains(&entry.topic)), SystemTime::now())
+    /// Adds the changes of members, services and checks to the facts.
+    pub(crate) fn add_to(&self, facts: &mut Facts) {
+        facts.history = self.select(&|entry| entry.action.is_none());
+        facts.departure_lifetime = self.state().departure_rules.lifetime;
     }
 
     /// Copies of some entries, the oldest first.

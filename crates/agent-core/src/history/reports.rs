@@ -14,9 +14,7 @@ use serfdom_discovery::history::action::{Action, micros};
 use serfdom_discovery::history::entry::{Change, Entry, shortened};
 use serfdom_discovery::history::reports::announced_topic;
 use serfdom_discovery::history::series::Added;
-use serfdom_discovery::service::announcement::{
-    ACTION_PREFIX, AnnouncedState, REGISTRY_KEY, further_record, part_of,
-};
+use serfdom_discovery::service::announcement::{ACTION_PREFIX, AnnouncedState, NAME_PREFIX, part_of};
 use tokio::time::{sleep, sleep_until};
 
 use super::{History, State};
@@ -47,9 +45,10 @@ impl History {
             }
 
             let records = self.state().begin_update();
-            let registry = self.state().registry.record();
-            write_registry(&serf, registry).await;
-            write_records(&serf, records).await;
+            let origin = self.state().queues.origin;
+            let names = self.state().registry.records(origin);
+            write_records(&serf, NAME_PREFIX, names).await;
+            write_records(&serf, ACTION_PREFIX, records).await;
             sleep(WRITE_PAUSE).await;
         }
     }
@@ -62,26 +61,14 @@ async fn wait_until(time: Instant) {
     }
 }
 
-async fn write_registry(serf: &Serf, record: Option<Vec<u8>>) {
-    let states = serf.member_states();
-    if further_record(&states.local(), REGISTRY_KEY) == record.as_deref() {
-        return;
-    }
-
-    let change = (part_of(REGISTRY_KEY), REGISTRY_KEY.to_owned(), record);
-    if let Err(error) = states.update_parts(vec![change]).await {
-        log::debug!(target: "agent", "cannot announce the names of the registered services: {error}");
-    }
-}
-
 /// Each record has a key of its own, so that gossip carries only those that have changed.
-async fn write_records(serf: &Serf, mut records: BTreeMap<String, Vec<u8>>) {
-    let (state, part) = (serf.member_states().local(), part_of(ACTION_PREFIX));
+async fn write_records(serf: &Serf, prefix: &str, mut records: BTreeMap<String, Vec<u8>>) {
+    let (state, part) = (serf.member_states().local(), part_of(prefix));
 
     let mut changes = Vec::new();
     for (key, old) in state.part(part).into_iter().flat_map(|part| part.iter()) {
         let new = records.remove(key);
-        if key.starts_with(ACTION_PREFIX) && new.as_deref() != Some(old) {
+        if key.starts_with(prefix) && new.as_deref() != Some(old) {
             changes.push((part, key.to_owned(), new));
         }
     }
@@ -90,7 +77,7 @@ async fn write_records(serf: &Serf, mut records: BTreeMap<String, Vec<u8>>) {
     if !changes.is_empty()
         && let Err(error) = serf.member_states().update_parts(changes).await
     {
-        log::debug!(target: "agent", "cannot announce the latest entries of the history: {error}");
+        log::debug!(target: "agent", "cannot announce the latest changes: records={prefix} error={error}");
     }
 }
 

@@ -18,16 +18,22 @@ use super::departures;
 pub struct HandedHistory {
     entries: Vec<StoredEntry>,
     dropped: u64,
+    origin: u64,
 }
 
 impl HandedHistory {
     pub(super) fn of(queues: &Queues) -> Self {
-        Self { entries: queues.entries().map(StoredEntry::of).collect(), dropped: queues.dropped() }
+        Self {
+            entries: queues.entries().map(StoredEntry::of).collect(),
+            dropped: queues.dropped(),
+            origin: queues.origin,
+        }
     }
 
     /// `None` if it has no entry that this version can read.
     pub(super) fn into_queues(self) -> Option<Queues> {
         let mut queues = Queues::with_dropped(self.dropped);
+        queues.origin = self.origin;
         for entry in self.entries.into_iter().filter_map(StoredEntry::into_entry) {
             queues.restore(entry);
         }

@@ -7,6 +7,9 @@ use serfdom_discovery::testing::member;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
 use serfdom_testing::Directory;
 
+use serfdom_discovery::history::flaps::{self, FLAP_WINDOW};
+use serfdom_discovery::problems::assess;
+
 use super::*;
 
 /// Records a change. The members have the form `NAME STATUS KEY=VALUE...`.
@@ -541,17 +544,31 @@ async fn own_services_keep_their_entries_through_a_leave_and_a_start() {
     assert_eq!(lines(&after, "a")[6..], ["left: leave announced", "joined: this agent started"]);
 }
 
+fn flapping_members(history: &History) -> Vec<(Name, usize)> {
+    flaps::flapping(&history.entries(None), SystemTime::now())
+}
+
+/// The services that are reported as gone, each with its member.
+fn departed_services(history: &History) -> Vec<(String, Name)> {
+    let mut facts = Facts::new("a".into(), SystemTime::now());
+    history.add_to(&mut facts);
+    assess(&facts)
+        .into_iter()
+        .filter_map(|problem| Some((problem.service?, problem.node.as_str().into())))
+        .collect()
+}
+
 #[test]
 fn member_flaps_from_its_third_outage_until_they_are_old() {
     let history = &History::new("a".into());
     for _ in 0..3 {
-        assert_eq!(history.flapping_members(), []);
+        assert_eq!(flapping_members(history), []);
         change(history, "b alive", silent());
         change(history, "b failed", silent());
         join(history, Some("b failed"), "b alive");
     }
 
-    assert_eq!(history.flapping_members(), [("b".into(), 3)]);
+    assert_eq!(flapping_members(history), [("b".into(), 3)]);
     assert_eq!(flaps::flapping(&history.entries(None), SystemTime::now() + FLAP_WINDOW), []);
 }
 
@@ -561,10 +578,10 @@ fn member_with_a_delayed_return_flaps_until_it_leaves() {
     for cause in [silent(), Cause::Answered, silent(), Cause::Flapping, Cause::Answered] {
         change(history, "b alive", cause);
     }
-    assert_eq!(history.flapping_members(), [("b".into(), 2)]);
+    assert_eq!(flapping_members(history), [("b".into(), 2)]);
 
     change(history, "b left", Cause::Left);
-    assert_eq!(history.flapping_members(), []);
+    assert_eq!(flapping_members(history), []);
 }
 
 #[test]
@@ -590,9 +607,9 @@ fn departure_outlasts_a_restart_and_many_joins_until_it_is_resolved() {
     ];
     for resolve in resolutions {
         let after = &restarted(before);
-        assert_eq!(after.departed_services(), departed);
+        assert_eq!(departed_services(after), departed);
         resolve(after);
-        assert_eq!(restarted(after).departed_services(), departed[..1]);
+        assert_eq!(departed_services(&restarted(after)), departed[..1]);
     }
 }
 
@@ -602,7 +619,7 @@ fn member_that_is_forced_out_leaves_no_departure() {
     announce(history, "b", &[web(json!({}))]);
     change(history, "b left", Cause::Forced);
 
-    assert!(history.departed_services().is_empty());
+    assert!(departed_services(history).is_empty());
 }
 
 #[test]
@@ -614,7 +631,7 @@ fn only_the_prune_of_the_last_member_retires_a_service() {
     }
 
     history.record_prune(&"b".into());
-    assert_eq!(history.departed_services(), [("web".to_owned(), "d".into())]);
+    assert_eq!(departed_services(history), [("web".to_owned(), "d".into())]);
     history.record_prune(&"d".into());
-    assert!(history.departed_services().is_empty());
+    assert!(departed_services(history).is_empty());
 }

@@ -46,10 +46,10 @@ impl Writer {
 
         let mut state = history.state();
         let entries = state.queues.mark_written(|entry| !takes_lines || !entry.is_written);
-        let dropped = state.queues.dropped();
+        let (dropped, origin) = (state.queues.dropped(), state.queues.origin);
         drop(state);
 
-        if takes_lines { self.file.append(&entries) } else { self.file.rewrite(&entries, dropped) }
+        if takes_lines { self.file.append(&entries) } else { self.file.rewrite(&entries, dropped, origin) }
     }
 }
 

@@ -7,10 +7,10 @@ use serfdom_discovery::node::Node;
 use serfdom_discovery::service::{CheckResult, Service};
 
 /// The items of a node, and then those of each service. A drain precedes the checks.
-pub(crate) fn health_items(node: &Node, addr: String) -> Vec<HealthItem> {
+pub(crate) fn health_items(node: &Node) -> Vec<HealthItem> {
     let mut subject = HealthItem::default();
     subject.node = node.name.clone();
-    subject.addr = addr;
+    subject.addr = node.gossip_address().to_string();
 
     let mut items = problem_items(&subject, node.tagged, &node.drain_reason);
     items.extend(node.checks().map(|check| check_item(&subject, &check)));

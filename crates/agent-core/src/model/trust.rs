@@ -2,19 +2,15 @@
 
 use serfdom::proto::serf::trust::Intent;
 use serfdom::trust::key_fingerprint;
-use serfdom::{MemberState, Name, Serf, Status, trust};
+use serfdom::{Name, Serf, Status, trust};
 use serfdom_discovery::service::announcement::AnnouncedState;
 
-/// The state of a member with the role that this node holds it to. `None` if the member is not admitted.
-pub(crate) fn with_role(serf: &Serf, member: &Name, state: MemberState) -> Option<AnnouncedState> {
-    let trust = serf.trust();
+/// What a live member announces, with the role that this node holds it to. `None` if it is not admitted, or this node has
+/// not caught up.
+pub(crate) fn announced_state(serf: &Serf, member: &Name) -> Option<AnnouncedState> {
+    let (state, trust) = (serf.member_states().get(member.clone()).ok()??, serf.trust());
     let role = if trust.is_enforcing() { Some(trust.member(member)?.ok()?.role) } else { None };
     Some(AnnouncedState::new(state, role))
-}
-
-/// What a live member announces. `None` if it is not admitted, or this node has not caught up.
-pub(crate) fn announced_state(serf: &Serf, member: &Name) -> Option<AnnouncedState> {
-    with_role(serf, member, serf.member_states().get(member.clone()).ok()??)
 }
 
 /// The keys of this node. An exposed key stays among them if a rotation has replaced it without knowing of the
@@ -26,12 +22,6 @@ pub(crate) fn key_fingerprints(serf: &Serf, intents: &[Intent]) -> Vec<u64> {
         keys.extend(exposed.filter(|_| serf.keys().predates_revocation(intent.invitation)));
     }
     keys
-}
-
-/// Whether this node has the revocation, and none of the gossip keys that the revoked machine knows.
-pub(crate) fn is_finished(intent: &Intent, status: &trust::Status, own_keys: &[u64]) -> bool {
-    status.revoked.binary_search(&intent.invitation).is_ok()
-        && !own_keys.iter().any(|key| intent.exposed_keys.contains(key))
 }
 
 /// The live members with `trust_audit`.

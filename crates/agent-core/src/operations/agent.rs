@@ -88,7 +88,7 @@ impl Execute for Diagnose {
     }
 
     async fn execute(caller: Caller, address: Self::Request) -> Outcome<Self::Response> {
-        Ok(caller.core.diagnose(&address).await)
+        Ok(caller.core.diagnose(address).await?)
     }
 }
 

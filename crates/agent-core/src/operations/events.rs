@@ -2,6 +2,7 @@
 
 use serfdom::{Events, Name, Query, QueryEvent, QueryResponses};
 use serfdom_client::operations;
+use serfdom_client::remote::queries::CheckMessage;
 use serfdom_config::tokens::{Need, Right};
 use serfdom_support::text::lossy;
 
@@ -41,6 +42,28 @@ impl Execute for SendQuery {
 
     async fn execute(caller: Caller, query: Self::Request) -> Outcome<Self::Response> {
         Ok(caller.core.query(ClientQuery::new(query)?, caller.token()).await?)
+    }
+}
+
+impl Execute for CheckMessage {
+    fn authorize(access: &Access, message: &Self::Request) -> Outcome<()> {
+        Ok(access
+            .require(Need::Name(if message.is_query { Right::Query } else { Right::Event }, &message.name))?)
+    }
+
+    async fn execute(caller: Caller, message: Self::Request) -> Outcome<Self::Response> {
+        let mut query = Query::new(message.name.as_str())
+            .with_timeout(message.timeout)
+            .to_nodes(message.nodes.iter().map(String::as_bytes));
+        (query.payload, query.tags) = (vec![0; message.payload_bytes.into()], message.tags);
+
+        let checked = if message.is_query {
+            ClientQuery::new(query.clone())?;
+            caller.core.node().inspect(|node, _| node.check_query(&query))
+        } else {
+            caller.core.node().inspect(|node, _| node.check_event(&query.name, &query.payload))
+        };
+        Ok(checked.map_err(serfdom::Error::Failed)?)
     }
 }
 

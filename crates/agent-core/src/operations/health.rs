@@ -4,8 +4,6 @@ use serfdom::Name;
 use serfdom::proto::serf::Readiness;
 use serfdom_client::remote::health::{CompleteProblems, MemberHealth, Problems};
 use serfdom_config::tokens::Need;
-use serfdom_support::task::unblock;
-use tokio::sync::Mutex;
 
 use super::entrance::{Caller, Execute};
 use super::error::Outcome;
@@ -42,10 +40,6 @@ impl Execute for Problems {
     }
 
     async fn execute(caller: Caller, (): Self::Request) -> Outcome<Self::Response> {
-        /// One list at a time limits the threads and the memory.
-        static LISTING: Mutex<()> = Mutex::const_new(());
-
-        let _listing = LISTING.lock().await;
-        Ok(unblock(caller.core.health_problems(caller.errors)).await?)
+        Ok(caller.core.health_problems(caller.errors).await?)
     }
 }

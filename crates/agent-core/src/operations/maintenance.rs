@@ -3,6 +3,7 @@
 use serfdom_client::remote::maintenance::{
     DrainMember, MemberStatus, MemberVersions, RestartMember, SetWeight,
 };
+use serfdom_client::remote::reload::ReloadMember;
 use serfdom_config::tokens::Need;
 
 use super::entrance::{Caller, Execute};
@@ -36,6 +37,16 @@ impl Execute for RestartMember {
 
     async fn execute(caller: Caller, call: Self::Request) -> Outcome<Self::Response> {
         Ok(caller.core.restart_member(call.member.as_deref(), &call.body).await)
+    }
+}
+
+impl Execute for ReloadMember {
+    fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
+        Ok(access.require(Need::RpcAuth)?)
+    }
+
+    async fn execute(caller: Caller, call: Self::Request) -> Outcome<Self::Response> {
+        Ok(caller.core.reload_member(call.member.as_deref()).await)
     }
 }
 

@@ -30,6 +30,7 @@ enum PeerCall {
 
     AgentStatus,
     Restart(RestartRequest),
+    Reload,
     Drain(MemberDrain),
     SetWeight(MemberWeight),
 
@@ -71,6 +72,7 @@ impl PeerCall {
 
             name::MAINTENANCE_STATUS => Self::AgentStatus,
             name::MAINTENANCE_RESTART => Self::Restart(decode(body)?),
+            name::MAINTENANCE_RELOAD => Self::Reload,
             name::MAINTENANCE_DRAIN => Self::Drain(decode(body)?),
             name::MAINTENANCE_WEIGHT => Self::SetWeight(decode(body)?),
 
@@ -93,7 +95,7 @@ impl PeerCall {
             | Self::ApplyOrder(_)
             | Self::UnsignedValues
             | Self::RetainedValues(_) => authorize_call(core.node(), request, None),
-            Self::Restart(_) | Self::Drain(_) | Self::SetWeight(_) => {
+            Self::Restart(_) | Self::Reload | Self::Drain(_) | Self::SetWeight(_) => {
                 authorize_call(core.node(), request, Some(Right::Maintain))
             }
             // A watch has only the results of its sender's own query, which needs its right.
@@ -125,7 +127,10 @@ async fn execute(core: &Core, request: &Request) -> Result<Vec<u8>, PeerCallFail
     let (name, body) = split(&request.body).ok_or(PeerCallFailure::NoCall)?;
     let call = PeerCall::decode(name, body)?;
     match (call.authorize(core, request), &call) {
-        (Err(error), PeerCall::Restart(_) | PeerCall::Drain(_) | PeerCall::SetWeight(_)) => {
+        (
+            Err(error),
+            PeerCall::Restart(_) | PeerCall::Reload | PeerCall::Drain(_) | PeerCall::SetWeight(_),
+        ) => {
             return Ok(encode(&Err::<(), _>(MaintenanceError::new(ErrorKind::Disabled, error))));
         }
         (result, _) => result?,
@@ -142,6 +147,7 @@ async fn execute(core: &Core, request: &Request) -> Result<Vec<u8>, PeerCallFail
         // Their errors are part of the result, because a rejection has only a text.
         PeerCall::AgentStatus => encode(&Ok::<_, MaintenanceError>(core.agent_status())),
         PeerCall::Restart(restart) => encode(&core.restart_for_peer(&request.from, &restart).await),
+        PeerCall::Reload => encode(&core.reload_for_peer(&request.from).await),
         PeerCall::Drain(drain) => encode(&core.drain_for_peer(&request.from, &drain).await),
         PeerCall::SetWeight(change) => encode(&core.set_weight_for_peer(&request.from, &change).await),
 

@@ -21,7 +21,7 @@ impl Execute for ListProblems {
     }
 
     async fn execute(caller: Caller, (): Self::Request) -> Outcome<Self::Response> {
-        caller.core.catalog().wait_for(Readiness::HasMemberStates).await;
+        caller.core.catalog().wait_for(Readiness::HasState).await;
         Ok(caller.core.problems(caller.errors).await?)
     }
 }

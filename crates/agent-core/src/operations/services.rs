@@ -133,7 +133,11 @@ impl Execute for AwaitInstances {
                 return Ok(None);
             }
 
-            let wake = if catalog.is_complete() { end } else { Instant::now() + INCOMPLETE_INTERVAL };
+            let wake = if catalog.knowledge().services.is_whole() {
+                end
+            } else {
+                Instant::now() + INCOMPLETE_INTERVAL
+            };
             timeout_at(wake, next_change).await.unwrap_or(Ok(()))?;
             older = Some(catalog);
         }

@@ -5,14 +5,15 @@
 
 use std::time::{Duration, Instant};
 
-use serfdom::proto::serf::Readiness;
-use serfdom::{Member, Serf, Status};
-use serfdom_client::remote::problems::Problem;
+use serfdom::proto::serf::Certainty;
+use serfdom::proto::vec_map::VecSet;
+use serfdom::{Member, Status};
 use serfdom_discovery::catalog::Catalog;
-use serfdom_discovery::instance::Instance;
+use serfdom_discovery::catalog::survey::{Count, Survey};
+use serfdom_discovery::history::flaps::flapping;
 use serfdom_discovery::names::stable_hash;
-
-use crate::model::document::service_documents;
+use serfdom_discovery::node::Node;
+use serfdom_discovery::problems::{Facts, Problem, assess};
 
 /// Maximum number of services with series, apart from those of the local node. Peers choose the names, and Prometheus
 /// stores each of them for each agent.
@@ -33,7 +34,7 @@ pub(crate) struct ClusterView {
     /// The files whose templates fail, also those of `serf render`. Each occurs once.
     pub(crate) failing_files: Vec<String>,
     /// Errors are first.
-    pub(crate) problems: Vec<Problem>,
+    pub(super) problems: Vec<Problem>,
     pub(super) services: Vec<ServiceCount>,
     /// The number of services with an instance, also beyond [`SERVICES_MAX`].
     pub(super) service_total: Option<usize>,
@@ -42,27 +43,27 @@ pub(crate) struct ClusterView {
     pub(super) values_digest: Option<u64>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, derive_more::Deref)]
 pub(super) struct ServiceCount {
     pub(super) name: String,
-    pub(super) instances: usize,
-    pub(super) available: usize,
-    /// The instances with the weight 0.
-    pub(super) standby: usize,
+    #[deref]
+    count: Count,
     /// The last request at which the service had an instance.
     seen: Instant,
 }
 
 impl ClusterView {
-    /// The part of the view that the node has.
-    pub(crate) fn of(serf: &Serf) -> Self {
-        let mut view = Self { lost_sites: serf.lost_sites().len(), ..Self::default() };
-
-        if serf.readiness() >= Readiness::HasMembers {
-            view.members_digest = Some(members_digest(&serf.members()));
-        }
-        if serf.stats().gauges.values_confirmed {
-            view.values_digest = Some(serf.values().digest() & DIGEST_MASK);
+    pub(crate) fn of(facts: &Facts, values_digest: u64) -> Self {
+        let mut view = Self {
+            lost_sites: facts.lost_sites.len(),
+            problems: assess(facts),
+            members_digest: facts.knowledge.members.is_whole().then(|| members_digest(&facts.members)),
+            values_digest: (facts.knowledge.values == Certainty::Confirmed)
+                .then_some(values_digest & DIGEST_MASK),
+            ..Self::default()
+        };
+        for (member, outages) in flapping(&facts.history, facts.now) {
+            view.add_flapping(member.to_string(), outages);
         }
         view
     }
@@ -86,46 +87,36 @@ impl ClusterView {
     }
 
     /// Names with invalid UTF-8 can have the same text. They share a series, which must not occur twice.
-    pub(crate) fn add_flapping(&mut self, member: String, outages: usize) {
+    fn add_flapping(&mut self, member: String, outages: usize) {
         match self.flapping.iter_mut().find(|(name, _)| *name == member) {
             Some((_, count)) => *count += outages,
             None => self.flapping.push((member, outages)),
         }
     }
 
-    /// Counts the instances as `serf services` does. `previous` has the services of the last request.
-    pub(super) fn add_services(&mut self, catalog: &Catalog, previous: Vec<ServiceCount>, now: Instant) {
-        let instances = catalog.instances(|_, _| true);
-        let services = service_documents(&instances);
-        self.service_total = Some(services.len());
-        self.services_digest = Some(services_digest(&instances));
+    /// `previous` has the services of the last request.
+    pub(super) fn add_services(
+        &mut self,
+        catalog: &Catalog,
+        survey: &Survey,
+        previous: Vec<ServiceCount>,
+        now: Instant,
+    ) {
+        self.service_total = Some(survey.services.len());
+        self.services_digest = Some(survey.digest & DIGEST_MASK);
 
         // Beyond the limit, a service still has series on the agents of its instances.
-        let local = service_documents(&catalog.instances(|node, _| node.name == catalog.local_name()));
-        for service in &services {
-            let is_local = local.binary_search_by(|other| other.name.cmp(&service.name)).is_ok();
-            if is_local || self.services.len() < SERVICES_MAX {
-                self.services.push(ServiceCount {
-                    name: service.name.clone(),
-                    instances: service.instances,
-                    available: service.available,
-                    standby: 0,
-                    seen: now,
-                });
+        let local: VecSet<_> =
+            Node::all_services(catalog.local_node()).iter().map(|it| it.lower_name()).collect();
+        for (name, &count) in survey.services.iter() {
+            if self.services.len() < SERVICES_MAX || local.contains(name) {
+                self.services.push(ServiceCount { name: name.clone(), count, seen: now });
             }
         }
 
-        for instance in instances.iter().filter(|instance| instance.service.listed_weight() == 0) {
-            let name = instance.service.lower_name();
-            if let Ok(at) = self.services.binary_search_by(|service| service.name.cmp(&name)) {
-                self.services[at].standby += 1;
-            }
-        }
-
-        for service in previous {
-            let is_gone = services.binary_search_by(|other| other.name.cmp(&service.name)).is_err();
-            if is_gone && now - service.seen < RETENTION && self.services.len() < SERVICES_MAX {
-                self.services.push(ServiceCount { instances: 0, available: 0, standby: 0, ..service });
+        for service in previous.into_iter().filter(|it| !survey.services.contains_key(&it.name)) {
+            if now - service.seen < RETENTION && self.services.len() < SERVICES_MAX {
+                self.services.push(ServiceCount { count: Count::default(), ..service });
             }
         }
     }
@@ -137,21 +128,6 @@ fn members_digest(members: &[Member]) -> u64 {
     hashes.fold(0, u64::wrapping_add) & DIGEST_MASK
 }
 
-fn services_digest(instances: &[Instance<'_>]) -> u64 {
-    let hashes = instances.iter().filter(|instance| instance.is_in_service()).map(|instance| {
-        let Instance { node, service, .. } = instance;
-        stable_hash(&[
-            node.id.as_bytes(),
-            service.id.as_bytes(),
-            service.name.as_bytes(),
-            instance.address().as_bytes(),
-            &service.port.to_be_bytes(),
-            &service.weight.to_be_bytes(),
-        ])
-    });
-    hashes.fold(0, u64::wrapping_add) & DIGEST_MASK
-}
-
 #[cfg(test)]
 mod tests {
     use serfdom_discovery::testing::{catalog, member};
@@ -160,7 +136,8 @@ mod tests {
 
     fn view(nodes: &[&str], previous: ClusterView, now: Instant) -> ClusterView {
         let mut view = ClusterView::default();
-        view.add_services(&catalog(nodes), previous.services, now);
+        let catalog = catalog(nodes);
+        view.add_services(&catalog, &Survey::of(&catalog), previous.services, now);
         view
     }
 

@@ -3,20 +3,14 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use serfdom_discovery::problems::Incident;
+
 /// How long a fault is reported.
 const RETENTION: Duration = Duration::from_secs(300);
 /// A smaller step of the system clock is not reported, in seconds.
 const JUMP_MIN: f64 = 2.0;
 /// If reading both clocks takes longer, the process was interrupted in between.
 const READING_MAX: Duration = Duration::from_millis(100);
-
-/// A fault of the local node. `ago` is in seconds.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Incident {
-    ClockJumped { ago: u64, seconds: i64 },
-    Stalled { ago: u64 },
-    NameClaimed { ago: u64 },
-}
 
 #[derive(Clone, Default)]
 pub(super) struct Incidents {

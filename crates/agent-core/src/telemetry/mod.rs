@@ -6,7 +6,7 @@
 mod changes;
 pub(crate) mod cluster;
 mod collector;
-pub(crate) mod incidents;
+mod incidents;
 mod prometheus;
 #[cfg(test)]
 mod tests;
@@ -18,14 +18,14 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use serfdom::proto::swim::Histogram;
 use serfdom::proto::vec_map::VecMap;
 use serfdom::{MetricsSnapshot, Name, Stats};
-use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::problems::{Facts, Incident};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use self::cluster::{ClusterView, ServiceCount};
 use self::collector::Collector;
 pub use self::collector::Collectors;
-use self::incidents::{Incident, Incidents};
+use self::incidents::Incidents;
 use crate::problems::Reports;
 
 /// Maximum number of names of events for which there are separate metrics, and of names of queries and scripts.
@@ -230,11 +230,11 @@ impl Telemetry {
         });
     }
 
-    /// Formats all metrics for Prometheus. It reads each instance of the catalog.
-    pub(crate) fn page(&self, mut cluster: ClusterView, catalog: &Catalog) -> String {
-        if catalog.is_complete() {
+    /// Formats all metrics for Prometheus.
+    pub(crate) fn page(&self, mut cluster: ClusterView, facts: &Facts) -> String {
+        if facts.knowledge.services.is_whole() {
             let previous = self.state.borrow().services.clone();
-            cluster.add_services(catalog, previous, Instant::now());
+            cluster.add_services(&facts.catalog, &facts.survey, previous, Instant::now());
             self.state.send_modify(|state| state.services = cluster.services.clone());
         }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::catalog::survey::Survey;
 use serfdom_discovery::testing::node;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::{TcpListener, UdpSocket};
@@ -106,8 +108,10 @@ fn names_follow_the_rules_in_the_documentation() {
 fn incomplete_catalog_gives_no_series_of_services() {
     let telemetry = Telemetry { state: watch::Sender::default(), reports: Reports::default() };
     for awaits_join in [true, false] {
-        let catalog = Catalog::of_nodes("a".into(), [node("a 10.0.0.1 alive | web 80")], awaits_join);
-        let page = telemetry.page(ClusterView::default(), &catalog);
+        let mut facts = Facts::new("a".into(), UNIX_EPOCH);
+        facts.catalog = Catalog::of_nodes("a".into(), [node("a 10.0.0.1 alive | web 80")], awaits_join);
+        (facts.knowledge, facts.survey) = (facts.catalog.knowledge(), Survey::of(&facts.catalog).into());
+        let page = telemetry.page(ClusterView::default(), &facts);
         assert_eq!(page.contains("\nserf_service"), !awaits_join);
     }
 }

@@ -51,6 +51,8 @@ const ROUTES: &[Route] = &[
     large::<problems::ListProblems>(),
     ordered::<problems::ReportContainers>(),
     ordered::<reload::Reload>(),
+    ordered::<reload::ReloadMember>(),
+    ordered::<queries::CheckMessage>(),
     ordered::<queries::ChooseForJob>(),
     ordered::<keys::RotateKey>(),
     ordered::<keys::WaitForRotation>(),

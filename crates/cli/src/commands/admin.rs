@@ -11,9 +11,10 @@ use serfdom::proto::serf::trust::Record;
 use serfdom::trust::{AdminKey, Credential, read_admin_key};
 use serfdom_agent::command_line::to_string_pretty;
 use serfdom_client::os_error;
-use serfdom_client::remote::trust::{Access, Added, Member as Listed, Overview, Publication, Request};
-use serfdom_client::remote::wire::{UNKNOWN_CALL, name};
-use serfdom_client::remote::{self, CallError, values};
+use serfdom_client::remote::trust::{
+    Access, AddRecord, Added, Administer, Member as Listed, Overview, Publication, Request, TrustStatus,
+};
+use serfdom_client::remote::{self, Call, CallError, send, values};
 
 use super::*;
 use crate::output::warn_if_stdout_is_readable;
@@ -95,7 +96,7 @@ impl Admin {
             if self.status.takes_requests {
                 request(&self.agent, Request::Publish(Publication::new(record, base, is_forced))).await
             } else {
-                call(&self.agent, name::TRUST_ADD, &record).await
+                call::<AddRecord>(&self.agent, &record).await
             }
         });
         if let Ok(result) = timeout(QUICK, &mut added).await {
@@ -123,8 +124,11 @@ pub(super) fn read_key(flags: &Flags) -> Result<AdminKey> {
     Ok(key)
 }
 
+/// The type of the response depends on the request.
 pub(super) async fn request<T: DeserializeOwned>(agent: &Client, request: Request) -> Result<T> {
-    call(agent, name::TRUST_ADMIN, &request).await
+    remote::call(agent, Administer::NAME, &request)
+        .await
+        .map_err(|error| failure(&error, "is too old for this command"))
 }
 
 /// Waits until the live members have the agent's records. Returns the escaped names of those that have not confirmed it.
@@ -171,27 +175,23 @@ pub(super) async fn warn_of_retained(agent: &Client) {
     }
 }
 
-pub(super) async fn call<T: DeserializeOwned>(
-    agent: &Client,
-    name: &str,
-    body: &impl Serialize,
-) -> Result<T> {
-    remote::call(agent, name, body).await.map_err(|error| {
-        let text = error.to_string();
-        if matches!(error, CallError::Unsupported)
-            || text.contains(UNKNOWN_CALL)
-            || text.contains("unknown variant")
-        {
-            let lack =
-                if name == name::TRUST_ADMIN { "is too old for this command" } else { "has no invitations" };
-            return format!("Error: the agent {lack}; upgrade it to this version of Serfdom").into();
-        }
-        format!("Error: {}", escape_control(text)).into()
-    })
+pub(super) async fn call<C>(agent: &Client, request: &C::Request) -> Result<C::Response>
+where
+    C: Call<Request: Serialize, Response: DeserializeOwned>,
+{
+    send::<C>(agent, request).await.map_err(|error| failure(&error, "has no invitations"))
+}
+
+/// `lack` is what is wrong with an agent that doesn't have the call.
+fn failure(error: &CallError, lack: &str) -> Failure {
+    match error.is_too_old() {
+        true => format!("Error: the agent {lack}; upgrade it to this version of Serfdom").into(),
+        false => format!("Error: {}", escape_control(error.to_string())).into(),
+    }
 }
 
 pub(super) async fn required_status(agent: &Client) -> Result<Overview> {
-    let status: Option<Overview> = call(agent, name::TRUST_STATUS, &()).await?;
+    let status = call::<TrustStatus>(agent, &()).await?;
     status.ok_or_else(|| {
         "The agent has no identity. Run `serf trust init NAME > FILE`, and restart the agent with that file.".into()
     })

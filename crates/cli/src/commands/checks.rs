@@ -1,8 +1,6 @@
 //! `serf checks`: lists the checks and drains of a node and of its services.
 
-use serfdom_client::message::Status;
-use serfdom_client::remote::CallError;
-use serfdom_client::remote::health::{self, HealthItem};
+use serfdom_client::remote::health::HealthItem;
 
 use super::*;
 use crate::table::for_people;
@@ -50,8 +48,10 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     };
 
     let agent = connect_to_read(flags).await?;
-    let items =
-        if is_cluster { of_cluster(&agent).await? } else { of_member(&agent, node.as_deref()).await? };
+    let items = match is_cluster {
+        true => services::request(NOT_READ, older::checks_of_cluster(&agent)).await?,
+        false => services::request(NOT_READ, older::checks_of_member(&agent, node.as_deref())).await?,
+    };
 
     if out.is_json || !items.is_empty() {
         let heading: &[_] =
@@ -66,44 +66,6 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         note("this node has no checks and no services. Add `checks` or `services` to its configuration.");
     }
     Ok(())
-}
-
-async fn of_cluster(agent: &Client) -> Result<Vec<HealthItem>> {
-    let call = async {
-        match health::complete_problems(agent).await {
-            Err(CallError::Unsupported) => {
-                let alive = MembersFilteredRequest {
-                    status: Status::Alive.as_str().into(),
-                    ..MembersFilteredRequest::default()
-                };
-                Ok(members::list(agent, alive).await?.iter().flat_map(HealthItem::of_tags).collect())
-            }
-            result => result,
-        }
-    };
-    services::request(NOT_READ, call).await
-}
-
-async fn of_member(agent: &Client, node: Option<&str>) -> Result<Vec<HealthItem>> {
-    let call = async {
-        match health::of_member(agent, node).await {
-            Err(CallError::Unsupported) => Ok(None),
-            result => result.map(Some),
-        }
-    };
-    if let Some(items) = services::request(NOT_READ, call).await? {
-        return Ok(items);
-    }
-
-    let name = if let Some(node) = node { node.into() } else { node_name(agent).await? };
-    let members = agent.members().await.map_err(failed(NOT_READ))?;
-    match members.iter().find(|member| member.name == name) {
-        Some(member) if matches!(member.status(), Status::Failed | Status::Left) => {
-            Err(format!("{NOT_READ}: the status of {} is {}", quote(name.as_bytes()), member.status).into())
-        }
-        Some(member) => Ok(HealthItem::of_tags(member)),
-        None => Err(format!("{NOT_READ}: unknown member {}", quote(name.as_bytes())).into()),
-    }
 }
 
 fn row(item: &HealthItem) -> Vec<Cell> {

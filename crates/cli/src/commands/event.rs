@@ -34,6 +34,8 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let (name, payload) = name_and_payload(flags, "event", "An event name must be specified.")?;
     let (agent, coalesce) = (connect(flags).await?, flags.is_on("coalesce"));
     if flags.is_on("dry-run") {
+        let planned = QueryRequest { name: name.clone(), payload, ..QueryRequest::default() };
+        older::check_message(&agent, &planned, false).await.map_err(failed("Error sending event"))?;
         Preview::of_cluster(&agent, &BTreeSet::new()).await?.print(&format!("send '{name}' to"), out);
         return Ok(());
     }

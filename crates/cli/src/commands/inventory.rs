@@ -3,7 +3,7 @@
 use serfdom_agent::catalog::{Entry, Outages, identifier};
 use serfdom_agent::command_line::{CollectTree, to_string_pretty};
 use serfdom_client::message::Status;
-use serfdom_client::remote::CallError;
+use serfdom_client::remote::if_supported;
 use serfdom_client::remote::services::{InstanceDocument, announced_instances};
 
 use super::catalog::{request_catalog, require_complete};
@@ -67,15 +67,11 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     Ok(())
 }
 
-/// HashiCorp's agent and Serfdom 0.1.0 (`48e933f`) have no services.
 async fn request_instances(agent: &Client) -> Result<Instances> {
-    let list = match announced_instances(agent).await {
-        Err(CallError::Unsupported) => Vec::new(),
-        result => result.map_err(failed("Error retrieving services"))?,
-    };
+    let list = if_supported(announced_instances(agent).await).map_err(failed("Error retrieving services"))?;
 
     let mut instances = Instances::new();
-    for instance in list {
+    for instance in list.into_iter().flatten() {
         instances.entry(instance.node.clone()).or_default().push(instance);
     }
     Ok(instances)

@@ -2,8 +2,7 @@
 
 use serfdom::proto::serf::trust::{covers_name, covers_prefix};
 use serfdom::trust::{Role, create_credential};
-use serfdom_client::remote::trust::{Access, Status};
-use serfdom_client::remote::wire::name;
+use serfdom_client::remote::trust::{Access, ClusterAccess, Status};
 
 use super::admin::{
     ADMIN_KEY, Admin, BIND, JOIN, OUT, call, hand_out, invitation_file, read_key, require_confirmation,
@@ -55,7 +54,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let admin = Admin::connect(flags).await?;
     let credential = create_credential(&admin.key, &names.to_string(), &role).map_err(failed("Error"))?;
     check(&admin.status, &credential.invitation().names, &role)?;
-    let access: Access = call(&admin.agent, name::TRUST_ACCESS, &()).await?;
+    let access = call::<ClusterAccess>(&admin.agent, &()).await?;
 
     let added =
         hand_out(flags, invitation_file(flags, &credential, access), out, admin.add(credential.record()))

@@ -26,6 +26,7 @@ mod maintenance;
 mod manual;
 mod members;
 mod monitor;
+mod older;
 mod once;
 mod preview;
 pub(crate) mod query;
@@ -58,6 +59,7 @@ use tokio::time::{sleep, timeout};
 
 use self::connect::{block_on, connect, connect_to_read, interruptible, node_name, reconnect};
 use self::input::{PAYLOAD_FILE, name_and_payload, parse_tags, read_secret};
+use self::older::absent_members;
 use self::preview::{DRY_RUN, Preview};
 use self::selector::{MemberSelector, NODE, SERVICE, WHERE, names_of, other_member_in_arguments};
 use crate::command::{Command, Failure, Result, Subcommand};
@@ -123,6 +125,14 @@ fn failed<E: std::fmt::Display>(what: &str) -> impl FnOnce(E) -> Failure {
     move |error| format!("{what}: {error}").into()
 }
 
+/// Limits the wait for a command's requests to its agent.
+async fn in_time<T>(request: impl Future<Output = T>) -> Result<T> {
+    let result = timeout(TIMEOUT, request).await;
+    result.map_err(|_| {
+        format!("Error: the agent has not responded within {TIMEOUT:?}; run `serf doctor`").into()
+    })
+}
+
 /// The connection of a command that runs until interrupted was lost. With JSON, the message goes to standard error:
 /// standard output contains only documents.
 fn disconnected(message: &str, out: &Output) -> Failure {
@@ -145,12 +155,6 @@ fn first_of(names: &[String], limit: usize) -> String {
         (named, []) => named.join(", "),
         (named, others) => format!("{} and {} more", named.join(", "), others.len()),
     }
-}
-
-/// The names in the agent's roster, which include members that it does not list. An older agent has none.
-async fn absent_members(agent: &Client) -> Vec<String> {
-    let status = serfdom_client::remote::values::status(agent).await;
-    status.ok().flatten().map(|status| status.absent).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -4,8 +4,9 @@ use std::io::{self, ErrorKind};
 use std::process;
 
 use serfdom_agent::catalog::Selector;
-use serfdom_client::remote::wire::{JobChoice, JobRequest, UNKNOWN_CALL, name};
-use serfdom_client::remote::{CallError, call};
+use serfdom_client::remote::queries::ChooseForJob;
+use serfdom_client::remote::wire::{JobChoice, JobRequest};
+use serfdom_client::remote::{CallError, send};
 
 use super::*;
 use crate::command::ADDRESS_VARIABLE;
@@ -110,20 +111,14 @@ fn job(flags: &Flags) -> Result<JobRequest> {
 
 async fn choose(flags: &Flags, job: &JobRequest) -> Result<JobChoice> {
     // A restart of the agent closes its connections, while its peers still choose it. The next agent has its socket.
-    let mut result = request_choice(&connect(flags).await?, job).await;
+    let mut result = send::<ChooseForJob>(&connect(flags).await?, job).await;
     if matches!(&result, Err(CallError::Client(error)) if !matches!(error, Error::Agent(_))) {
-        result = request_choice(&reconnect(flags).await?, job).await;
+        result = send::<ChooseForJob>(&reconnect(flags).await?, job).await;
     }
 
     result.map_err(|error| {
-        let reason = error.to_string();
-        let is_too_old = matches!(error, CallError::Unsupported) || reason.starts_with(UNKNOWN_CALL);
-        not_run(job, if is_too_old { TOO_OLD } else { &reason })
+        not_run(job, &if error.is_too_old() { TOO_OLD.to_owned() } else { error.to_string() })
     })
-}
-
-async fn request_choice(agent: &Client, job: &JobRequest) -> Result<JobChoice, CallError> {
-    call(agent, name::JOBS_CHOOSE, job).await
 }
 
 fn not_run(job: &JobRequest, reason: &str) -> Failure {

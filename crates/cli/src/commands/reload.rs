@@ -2,8 +2,9 @@
 
 use serfdom_agent::command_line::hang_up;
 use serfdom_agent::config::{HostNames, Loaded, RpcAddress, load};
-use serfdom_client::remote::reload::{Reload, ReloadReport};
-use serfdom_client::remote::{CallError, send};
+use serfdom_client::remote::reload::{Reload, ReloadMember, ReloadReport};
+use serfdom_client::remote::send;
+use serfdom_client::remote::wire::{DRAIN_TIMEOUT, MaintenanceCall};
 
 use super::agent::{CONFIG_ENV, CONFIG_FLAGS, config_sources};
 use super::*;
@@ -14,7 +15,8 @@ pub(crate) const COMMAND: Command = Command {
     about: "Make the local agent read its configuration again, and print what changed. If the configuration \
         has an error, you see why, and the agent keeps running with its old settings.\n\
         The agent always reads the files that it was started with. The -config flags only let this command \
-        look up the agent's address and token in them, which is what a service manager needs.",
+        look up the agent's address and token in them, which is what a service manager needs.\n\
+        Use -node, -where or -cluster to reload other members, one after another. That needs the same rights as a restart.",
     flags: &[
         CONFIG_FLAGS[0],
         CONFIG_FLAGS[1],
@@ -23,6 +25,9 @@ pub(crate) const COMMAND: Command = Command {
             "Reload only the agent with this process ID. On Linux, fall back to SIGHUP if it cannot be reached, \
              for example because you have just changed its address or token.",
         ),
+        NODE,
+        WHERE,
+        Flag::switch("cluster").help("Reload all members."),
         FORMAT,
     ],
     has_trailing_flags: true,
@@ -30,10 +35,12 @@ pub(crate) const COMMAND: Command = Command {
   "changed": ["services: added web"], "errors": [], "next_start_errors": [], "restart_for": ["bind"], "warnings": []
 }"#,
     output: "`restart_for` lists the settings that have changed, but only take effect at a restart. \
-        `next_start_errors` don't affect the running agent, but will stop its next start.",
-    failure: "The configuration has an error, or the agent could not be reached.",
+        `next_start_errors` don't affect the running agent, but will stop its next start. With other members, you get one record for each, with its `node`. \
+        Their errors can quote their files, so only `serf status` there shows them.",
+    failure: "The configuration has an error, or an agent could not be reached.",
     examples: &[
         ("serf reload", "Apply the files as they are now."),
+        ("serf reload -cluster", "Reload every member."),
         ("serf reload -config-dir=/etc/serf -pid=812", "Reload the way the systemd unit does."),
     ],
     run: |flags, out| block_on(run(flags, out)),
@@ -43,7 +50,7 @@ pub(crate) const COMMAND: Command = Command {
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     if !flags.arguments.is_empty() {
         return Err(Failure::Usage(
-            "The command takes no arguments. Run `serf reload` on the agent's machine.".into(),
+            "The command takes no arguments. Select another member with -node=NAME.".into(),
         ));
     }
     let process = u32::try_from(flags.integer("pid")).ok().filter(|id| *id > 0);
@@ -59,6 +66,14 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         ));
     }
 
+    let selector = MemberSelector::without_service(flags)?;
+    if !selector.is_empty() || flags.is_on("cluster") {
+        if process.is_some() || doctor::bypasses_agent(flags) {
+            return Err(Failure::Usage("-pid and the -config flags are for the local agent.".into()));
+        }
+        return reload_members(&connect(flags).await?, &selector, out).await;
+    }
+
     let loaded = doctor::bypasses_agent(flags).then(|| load(&config_sources(flags), HostNames::Resolve));
     let report = match (request(flags, loaded.as_ref(), process).await, process) {
         (Err(Failure::Message(error)), Some(process)) => return signal(process, &error, loaded.as_ref()),
@@ -66,7 +81,30 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     };
 
     out.report(text(&report), &report);
-    exit_code(report.errors.is_empty() && report.next_start_errors.is_empty())
+    exit_code(is_accepted(&report))
+}
+
+fn is_accepted(report: &ReloadReport) -> bool {
+    report.errors.is_empty() && report.next_start_errors.is_empty()
+}
+
+/// A member that rejects its files keeps its old settings, so the others still get their turn.
+async fn reload_members(agent: &Client, selector: &MemberSelector, out: &mut Output) -> Result {
+    let mut is_success = true;
+    for node in names_of(&selector.targets(agent, "nothing was reloaded").await?) {
+        let call = MaintenanceCall { member: Some(node.clone()), body: () };
+        let result =
+            maintenance::request(send::<ReloadMember>(agent, &call), DRAIN_TIMEOUT, "upgrade it").await;
+        is_success &= result.as_ref().is_ok_and(is_accepted);
+
+        let (text, mut document) = match result {
+            Ok(report) => (text(&report), json!(report)),
+            Err(error) => (escape_control(format!("Error: {error}")), json!({"errors": [error.to_string()]})),
+        };
+        document["node"] = json!(node);
+        out.record(format!("{}: {}", escape_control(&node), text.replace('\n', "\n    ")), &document);
+    }
+    exit_code(is_success)
 }
 
 async fn request(flags: &Flags, loaded: Option<&Loaded>, process: Option<u32>) -> Result<ReloadReport> {
@@ -81,7 +119,7 @@ async fn request(flags: &Flags, loaded: Option<&Loaded>, process: Option<u32>) -
     {
         Ok(Some(report)) => Ok(report),
         Ok(None) => Err("Error: another agent listens at this address".into()),
-        Err(error) if matches!(error, CallError::Unsupported) || error.is_unknown_call() => {
+        Err(error) if error.is_too_old() => {
             Err("Error: this agent is too old for `serf reload`, and only reloads at SIGHUP".into())
         }
         Err(error) => Err(failed("Error reloading")(error)),

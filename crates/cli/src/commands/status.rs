@@ -1,14 +1,17 @@
 //! `serf status`: members, services, values and the doctor's findings, with one exit code.
 
-use serfdom_client::message::DoctorResponse;
-use serfdom_client::remote::CallError;
-use serfdom_client::remote::problems::{self, Problem};
+use serfdom_client::remote::problems::Problem;
 use serfdom_client::remote::services::{self, Selection, ServiceDocument};
-use serfdom_client::remote::values;
+use serfdom_client::remote::{CallError, Refusal, if_supported};
+use serfdom_discovery::problems::findings::is_about_services;
+use serfdom_discovery::problems::members::MEMBER_DOWN;
+use serfdom_discovery::problems::probes::{Fault, UNREACHABLE};
+use serfdom_discovery::problems::services::SERVICE_GONE;
 
-use super::doctor::health::Health;
-use super::doctor::listed;
-use super::members::summary::Summary;
+use super::doctor::report::{Report as Findings, drains, is_same, lines};
+use super::members::listing::Listing;
+use super::members::summary::counts;
+use super::older::Picture;
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
@@ -63,7 +66,8 @@ struct Part {
     /// Escaped for a terminal.
     lines: Vec<String>,
     document: Value,
-    has_problem: bool,
+    /// The codes of its errors.
+    errors: Vec<String>,
     /// Why the subject was not examined, or only partly.
     omission: Option<String>,
 }
@@ -78,7 +82,9 @@ impl Part {
 struct Report<'a> {
     out: &'a mut Output,
     document: Value,
+    /// The sections with an error, and the codes of those errors.
     problems: Vec<String>,
+    codes: Vec<String>,
 }
 
 impl Report<'_> {
@@ -91,8 +97,11 @@ impl Report<'_> {
         self.print(label, &part.lines);
 
         self.document[&key] = part.document;
-        if part.has_problem {
-            self.problems.push(key);
+        self.problems.extend((!part.errors.is_empty()).then_some(key));
+        for code in part.errors {
+            if !self.codes.contains(&code) {
+                self.codes.push(code);
+            }
         }
     }
 
@@ -106,21 +115,14 @@ impl Report<'_> {
 
     fn finish(mut self) -> Result {
         let is_healthy = self.problems.is_empty();
-        // Scripts read the names of the sections, but "doctor" tells a person nothing.
-        let mut named = self.problems.clone();
-        if self.out.is_terminal && named.pop_if(|section| section == "doctor").is_some() {
-            for finding in self.document["doctor"]["findings"].as_array().into_iter().flatten() {
-                let code = escape_control(finding["code"].as_str().unwrap_or_default());
-                if !code.ends_with("drained") && !named.contains(&code) {
-                    named.push(code);
-                }
-            }
-        }
+        // Scripts read the names of the sections. A person gets the codes that the web UI and the metrics have too.
+        let named =
+            escape_control(if self.out.is_terminal { &self.codes } else { &self.problems }.join(", "));
 
         let verdict = if is_healthy {
             Style::Green.apply("No problems.", self.out.colours)
         } else {
-            Style::Red.apply(&format!("Problems: {}.", named.join(", ")), self.out.colours)
+            Style::Red.apply(&format!("Problems: {named}."), self.out.colours)
         };
 
         self.document["healthy"] = is_healthy.into();
@@ -132,100 +134,105 @@ impl Report<'_> {
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let agent = connect_to_read(flags).await?;
-    let node = in_time(node_name(&agent)).await??.to_string();
+    let picture = in_time(Picture::request(&agent)).await??;
+    let listing = in_time(Listing::with_problems(&agent, &MembersFilteredRequest::default())).await?;
+    let listing = listing.map_err(failed("Error retrieving members"))?;
     let colours = out.colours;
 
-    let mut report =
-        Report { out, document: json!({"node": node, "not_examined": {}}), problems: Vec::new() };
-    report.print("Node", &[escape_control(&node)]);
-    report.add("Members", members_part(&agent, colours).await?);
+    let document = json!({"node": picture.node, "not_examined": {}});
+    let mut report = Report { out, document, problems: Vec::new(), codes: Vec::new() };
+    report.print("Node", &[escape_control(&picture.node)]);
+    report.add("Members", members_part(&listing, &picture, colours));
+    report.add("Services", services_part(&agent, &listing, &picture).await?);
+    report.add("Values", values_part(&picture));
+    report.add("Doctor", doctor_part(&agent, flags, &listing, &picture).await?);
 
-    let list = in_time(problems::list(&agent)).await?.map_err(failed("Error retrieving the problems"))?;
-    let listed = list.as_deref().unwrap_or_default();
-    report.add("Services", services_part(&agent, listed).await?);
-    report.add("Values", values_part(&agent, list.as_deref()).await?);
-    report.add("Doctor", doctor_part(&agent, flags, listed).await?);
-
-    let warnings: Vec<_> =
-        listed.iter().filter(|problem| !problem.is_error()).map(Problem::finding).collect();
-    report.print("Warnings", &doctor::lines(&warnings));
-    report.document["problem_list"] = json!(list);
+    report.print(
+        "Warnings",
+        &lines(&Vec::from_iter(picture.problems.iter().filter(|it| !it.is_error()).cloned())),
+    );
+    report.document["problem_list"] = json!(picture.is_from_agent.then_some(&picture.problems));
     report.finish()
 }
 
-async fn in_time<T>(request: impl Future<Output = T>) -> Result<T> {
-    let result = timeout(TIMEOUT, request).await;
-    result.map_err(|_| {
-        format!("Error: the agent has not responded within {TIMEOUT:?}; run `serf doctor`").into()
-    })
+fn codes<'a>(problems: impl Iterator<Item = &'a Problem>) -> Vec<String> {
+    problems.filter(|problem| problem.is_error()).map(|problem| problem.code.clone()).collect()
 }
 
-async fn members_part(agent: &Client, colours: bool) -> Result<Part> {
-    let summary = in_time(Summary::request(agent, colours)).await?;
-    let Summary { counts, states, mut down } = summary.map_err(failed("Error retrieving members"))?;
-    down.extend(in_time(absent_members(agent)).await?);
+fn members_part(listing: &Listing, picture: &Picture, colours: bool) -> Part {
+    let problems = picture.problems.iter().filter(|it| it.code == MEMBER_DOWN);
+    let mut down: Vec<String> = problems.clone().map(|problem| problem.node.clone()).collect();
     down.sort();
-    down.dedup();
 
-    let mut lines = vec![format!("{counts}.")];
+    let mut lines = vec![format!("{}.", counts(listing, colours))];
     if let Some(first) = down.first() {
         let (names, first) = (first_of(&down, NAMED_MAX), shell_argument(first, "NODE"));
         lines.push(escape_control(format!("Down: {names}. `serf history {first}` shows what has happened.")));
     }
 
-    let mut document = json!({"total": states.len(), "states": {}, "down": down});
-    for state in &states {
-        let count = &mut document["states"][state];
+    let mut document = json!({"total": listing.members.len(), "states": {}, "down": down});
+    for state in listing.states() {
+        let count = &mut document["states"][state.word()];
         *count = (count.as_u64().unwrap_or(0) + 1).into();
     }
-    Ok(Part { lines, document, has_problem: !down.is_empty(), omission: None })
+    Part { lines, document, errors: codes(problems), omission: None }
 }
 
-async fn services_part(agent: &Client, list: &[Problem]) -> Result<Part> {
-    let all = match in_time(services::list(agent, &Selection::default())).await? {
-        Ok(all) => all,
-        Err(CallError::Unsupported) => return Ok(Part::unsupported()),
+async fn services_part(agent: &Client, listing: &Listing, picture: &Picture) -> Result<Part> {
+    let errors = codes(picture.problems.iter().filter(|it| is_about_services(&it.code)));
+    let all = match if_supported(in_time(services::list(agent, &Selection::default())).await?) {
+        Ok(Some(all)) => all,
+        Ok(None) => return Ok(Part::unsupported()),
         Err(CallError::Client(Error::Agent(reason))) => {
-            let lines = vec![escape_control(format!("Unknown: {reason}."))];
-            return Ok(Part { lines, has_problem: true, ..Part::default() });
+            return Ok(Part {
+                lines: vec![escape_control(format!("Unknown: {reason}."))],
+                errors,
+                ..Part::default()
+            });
         }
         Err(error) => return Err(failed("Error retrieving services")(error)),
     };
 
     // Outages come first, so that the line names them.
     let mut short: Vec<&ServiceDocument> = all.iter().filter(|service| service.available == 0).collect();
-    let gone: Vec<_> =
-        list.iter().filter(|it| it.code == "service-gone").filter_map(|it| it.service.clone()).collect();
-    let has_problem = !short.is_empty() || !gone.is_empty();
     short.extend(all.iter().filter(|service| (1..service.instances).contains(&service.available)));
 
-    let total = counted(all.len() as u64, "service");
+    // An instance with the weight 0 is on standby, as after the rollback of a canary, and so is not missing.
+    let standby = Vec::from_iter(
+        listing.items.values().flatten().filter(|it| it.is_drain() && it.weight_override == Some(0)),
+    );
+    let spare = |name: &str| {
+        standby
+            .iter()
+            .filter(|it| it.service.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(name)))
+            .count()
+    };
+    let missing =
+        short.iter().filter(|it| it.available == 0 || it.available + spare(&it.name) < it.instances);
     let shares: Vec<_> =
-        short.iter().map(|it| format!("{} {} of {}", it.name, it.available, it.instances)).collect();
-    let mut line = match short.len() {
+        missing.map(|it| format!("{} {} of {}", it.name, it.available, it.instances)).collect();
+
+    let total = counted(all.len() as u64, "service");
+    let mut line = match shares.len() {
         _ if all.is_empty() => "None.".to_owned(),
-        0 => format!("{total}, all instances available."),
+        0 if standby.is_empty() => format!("{total}, all instances available."),
+        0 => format!("{total}, all instances available or on standby."),
         count => format!("{total}, {count} short: {}.", first_of(&shares, NAMED_MAX)),
     };
+    let gone = Vec::from_iter(
+        picture.problems.iter().filter(|it| it.code == SERVICE_GONE).filter_map(|it| it.service.clone()),
+    );
     if !gone.is_empty() {
         line += &format!(" Gone: {}.", first_of(&gone, NAMED_MAX));
     }
 
     let document = json!({"total": all.len(), "short": short});
-    Ok(Part { lines: vec![escape_control(line)], document, has_problem, omission: None })
+    Ok(Part { lines: vec![escape_control(line)], document, errors, omission: None })
 }
 
-async fn values_part(agent: &Client, list: Option<&[Problem]>) -> Result<Part> {
-    let mut status = match in_time(values::status(agent)).await? {
-        Ok(Some(status)) => status,
-        Ok(None) | Err(CallError::Unsupported) => return Ok(Part::unsupported()),
-        Err(error) => return Err(failed("Error retrieving the status of the values")(error)),
-    };
-    // The count only grows, but the problem ends when the operator has dealt with the saved values.
-    if list.is_some_and(|list| list.iter().all(|problem| problem.code != "values-dropped")) {
-        status.dropped = 0;
-    }
-    let (state, problems) = (kv::status::state(&status), kv::status::problems(&status));
+fn values_part(picture: &Picture) -> Part {
+    let Some(status) = &picture.values else { return Part::unsupported() };
+    let (state, problems) = (kv::status::state(status), kv::status::problems(picture));
 
     let agree = status.confirmed && status.lag_seconds.is_none() && status.foreign.is_empty();
     let agreement = match agree {
@@ -234,40 +241,48 @@ async fn values_part(agent: &Client, list: Option<&[Problem]>) -> Result<Part> {
         false => state,
     };
     let mut lines = vec![format!("{}, {agreement}.", counted(status.keys as u64, "key"))];
-    lines.extend(problems.iter().map(|problem| escape_control(format!("Problem: {problem}."))));
+    lines.extend(problems.iter().map(escape_control));
 
     let document = json!({"state": state, "agree": agree, "keys": status.keys, "problems": problems});
-    Ok(Part { lines, document, has_problem: !problems.is_empty(), omission: None })
+    Part { lines, document, errors: codes(picture.of_values()), omission: None }
 }
 
-async fn doctor_part(agent: &Client, flags: &Flags, list: &[Problem]) -> Result<Part> {
-    let health = match in_time(Health::request(agent, "")).await? {
-        Ok(health) => health,
-        Err(CallError::Unsupported) => return Ok(Part::unsupported()),
-        Err(error) => return Err(failed("Error retrieving the checks")(error)),
-    };
-
-    let (mut report, omission) = match doctor::examine_with_agent(flags, "").await {
-        Ok(report) => (report, None),
-        Err(Failure::Message(error)) if error.contains("Permission denied") => {
-            (DoctorResponse::default(), Some("the network probes need 'rpc_auth'".to_owned()))
+async fn doctor_part(agent: &Client, flags: &Flags, listing: &Listing, picture: &Picture) -> Result<Part> {
+    if listing.is_from_tags {
+        return Ok(Part::unsupported());
+    }
+    let (mut report, omission) = match doctor::probe(agent, "").await {
+        Ok(report) => (report.unwrap_or_else(|| Findings::of_agent(&Fault::NoReport, flags)), None),
+        Err(error) if Refusal::of_error(&error) == Some(Refusal::Denied) => {
+            (Findings::default(), Some("the network probes need 'rpc_auth'".to_owned()))
         }
-        Err(failure) => return Err(failure),
+        Err(error) => return Err(failed("Error querying agent")(error)),
     };
 
     // Warnings and the members that are down have sections of their own.
-    report.findings.retain(|finding| !list.iter().any(|it| !it.is_error() && listed::is_same(finding, it)));
-    listed::merge(&mut report, &Vec::from_iter(list.iter().filter(|it| it.code != "member-down").cloned()));
+    let (errors, warnings): (Vec<_>, Vec<_>) = picture.problems.iter().cloned().partition(Problem::is_error);
+    let (down, errors): (Vec<_>, Vec<_>) = errors.into_iter().partition(|it| it.code == MEMBER_DOWN);
+    report.findings.retain(|finding| !warnings.iter().any(|warning| is_same(finding, warning)));
+    report.findings.extend(Vec::from_iter(report.unexplained(errors)));
 
-    let mut lines: Vec<String> = doctor::text(&report, &health.lines()).lines().map(str::to_owned).collect();
-    // The last line is the summary of the probes.
-    if omission.is_some() {
-        lines.pop();
-    } else {
-        lines.rotate_right(1);
+    let is_healthy = report.findings.is_empty();
+    report.findings.extend(listing.items.values().flat_map(|items| drains(items)));
+    let document = report.document(is_healthy);
+
+    // A dead machine has the same code as in the list. Scripts keep that of the probe.
+    for finding in report
+        .findings
+        .iter_mut()
+        .filter(|it| it.code == UNREACHABLE && down.iter().any(|down| down.node == it.node))
+    {
+        MEMBER_DOWN.clone_into(&mut finding.code);
     }
+    let errors = codes(report.findings.iter());
+    report.findings.retain(|finding| !picture.of_values().any(|shown| is_same(finding, shown)));
 
-    let has_problem = !report.findings.is_empty() || health.has_fault();
-    report.findings.extend(health.findings());
-    Ok(Part { lines, document: doctor::document(&report, !has_problem), has_problem, omission })
+    let mut lines = lines(&report.findings);
+    if omission.is_none() {
+        lines.insert(0, report.summary(lines.len()));
+    }
+    Ok(Part { lines, document, errors, omission })
 }

@@ -22,11 +22,65 @@ pub enum CallError {
     Malformed(String),
 }
 
+/// What the text of an agent's error means, where a caller acts on that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// The agent lacks the command, the call or a part of its request, and has executed nothing.
+    TooOld,
+    /// The token is missing or wrong.
+    BadToken,
+    /// The token or the agent's role lacks the right.
+    Denied,
+    /// The query exceeds the agent's limit.
+    TooLong,
+}
+
+impl Refusal {
+    /// `text` can begin with a context, as in `Error querying agent: Permission denied`.
+    pub fn of(text: &str) -> Option<Self> {
+        let phrases = [
+            (UNKNOWN_CALL, Self::TooOld),
+            ("Unsupported command", Self::TooOld),
+            ("invalid request: unknown variant", Self::TooOld),
+            ("Authentication required", Self::BadToken),
+            ("Invalid authentication token", Self::BadToken),
+            ("Permission denied", Self::Denied),
+            ("query exceeds limit", Self::TooLong),
+        ];
+        let has = |phrase: &str| text.starts_with(phrase) || text.contains(&format!(": {phrase}"));
+        phrases.into_iter().find(|(phrase, _)| has(phrase)).map(|(_, refusal)| refusal)
+    }
+
+    /// Like [`Self::of`], for the error of a command.
+    pub fn of_error(error: &crate::Error) -> Option<Self> {
+        if let crate::Error::Agent(text) = error { Self::of(&text.to_string()) } else { None }
+    }
+}
+
 impl CallError {
     /// Whether the agent is an earlier version of Serfdom, and has not executed the call.
     #[doc(hidden)]
     pub fn is_unknown_call(&self) -> bool {
-        matches!(self, Self::Client(crate::Error::Agent(text)) if text.as_bytes().starts_with(UNKNOWN_CALL.as_bytes()))
+        matches!(self, Self::Client(error) if Refusal::of_error(error) == Some(Refusal::TooOld))
+    }
+
+    /// Like [`Self::is_unknown_call`], but also for an agent without any calls.
+    #[doc(hidden)]
+    pub fn is_too_old(&self) -> bool {
+        matches!(self, Self::Unsupported) || self.is_unknown_call()
+    }
+}
+
+/// `None` if the agent [is too old](CallError::is_too_old).
+///
+/// # Errors
+///
+/// Any other error of the call.
+pub fn if_supported<T>(result: Result<T, CallError>) -> Result<Option<T>, CallError> {
+    match result {
+        Err(error) if error.is_too_old() => Ok(None),
+        result => result.map(Some),
     }
 }
 

@@ -58,4 +58,4 @@ pub mod wire;
 
 pub use self::call::CallError;
 #[doc(hidden)]
-pub use self::call::{Call, Operation, call, send};
+pub use self::call::{Call, Operation, Refusal, call, if_supported, send};

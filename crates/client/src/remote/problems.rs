@@ -1,11 +1,13 @@
 //! The list of problems that `serf status`, the doctor, the HTTP API and the metrics show.
 
 use serde::{Deserialize, Serialize};
+#[doc(inline)]
+pub use serfdom_discovery::problems::Severity;
+use serfdom_discovery::problems::{self as rules, checks, services};
 use serfdom_discovery::shell::shell_argument;
 
-use super::call::{CallError, send};
+use super::call::{CallError, if_supported, send};
 use super::health::HealthItem;
-use super::health::HealthStatus::{Drained, Failing};
 use super::services::ServiceDocument;
 use crate::message::Finding;
 use crate::{Client, operations};
@@ -31,22 +33,19 @@ pub struct Problem {
     /// Name of the service, if the problem concerns one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
+    /// ID of that service on its member, if the problem concerns one instance.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service_id: Option<String>,
+    /// Name of the check, if the problem concerns one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check: Option<String>,
+    /// When the problem began, in seconds since 1970, if the agent knows that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<u64>,
     /// What is wrong. "It" stands for the member.
     pub problem: String,
     /// The next step.
     pub remedy: String,
-}
-
-/// An `error` makes `serf status` exit with 2, and a `warning` doesn't.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema))]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum Severity {
-    #[default]
-    Error,
-    #[serde(other)]
-    Warning,
 }
 
 /// The current problems of `serf containers`, each as `SUBJECT: CAUSE`. The agent forgets them unless they are repeated.
@@ -66,22 +65,27 @@ pub struct ContainerReport {
 ///
 /// The connection has failed.
 pub async fn list(client: &Client) -> Result<Option<Vec<Problem>>, CallError> {
-    match send::<ListProblems>(client, &()).await {
-        Err(error) if matches!(error, CallError::Unsupported) || error.is_unknown_call() => Ok(None),
-        result => result.map(Some),
+    if_supported(send::<ListProblems>(client, &()).await)
+}
+
+impl From<rules::Problem> for Problem {
+    fn from(judged: rules::Problem) -> Self {
+        let rules::Problem {
+            code,
+            severity,
+            node,
+            address,
+            service,
+            service_id,
+            check,
+            since,
+            problem,
+            remedy,
+        } = judged;
+        Self { code, severity, node, address, service, service_id, check, since, problem, remedy }
     }
 }
 
-impl Severity {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Error => "error",
-            Self::Warning => "warning",
-        }
-    }
-}
-
-// The command line builds the problems below too, because older agents only have their facts.
 impl Problem {
     pub fn new(code: &str, problem: String, remedy: String) -> Self {
         Self { code: code.to_owned(), problem, remedy, ..Self::default() }
@@ -98,65 +102,31 @@ impl Problem {
         Finding { code, node, address, problem, remedy }
     }
 
-    pub fn unavailable(ServiceDocument { name, instances, .. }: &ServiceDocument) -> Self {
-        let problem = format!("The service '{name}' has no available instance (0 of {instances}).");
-        let remedy = format!("`serf services {}` shows why each one is out.", shell_argument(name, "NAME"));
-        Self { service: Some(name.clone()), ..Self::new("service-unavailable", problem, remedy) }
+    pub fn unavailable(service: &ServiceDocument) -> Self {
+        services::Fault::unavailable(&service.name, service.instances).into()
     }
 
     pub fn services_unknown() -> Self {
-        let problem = "The agent has not received the services of its cluster yet.".into();
-        let remedy = "Correct the other findings, or try again in a moment.".into();
-        Self::new("services-unknown", problem, remedy)
+        services::Fault::ServicesUnknown.problem().into()
     }
 
-    /// `place` says which member the reason is from, if that is not clear.
+    /// A failing check or a drain. `place` says which member the reason is from, if that is not clear.
     pub fn of_item(item: &HealthItem, place: &str) -> Self {
-        let check = item.check.as_deref().unwrap_or_default();
-        let node = shell_argument(&item.node, "NODE");
-        let shows = format!("`serf checks {node}` shows its state");
-        let repair = format!("Repair what it tests; {shows}.");
+        let HealthItem { service, service_id, check, .. } = item.clone();
+        let node = shell_argument(&item.node, "NODE").to_owned();
+        let id = shell_argument(service_id.as_deref().unwrap_or_default(), "ID").to_owned();
 
-        let (code, mut problem, remedy) = match (&item.service, item.status()) {
-            (None, Some(Failing)) => (
-                "check-failing",
-                format!("Its check '{check}' fails, so its services get no traffic."),
-                repair,
-            ),
-            (Some(service), Some(Failing)) => {
-                ("service-failing", format!("The check '{check}' of its service '{service}' fails."), repair)
+        let fault = match (service.clone(), check.clone()) {
+            (None, Some(check)) => checks::Fault::CheckFailing { check, node },
+            (Some(service), Some(check)) => checks::Fault::ServiceFailing { check, service, node },
+            (None, None) => checks::Fault::Drained { node },
+            (Some(service), None) if item.weight_override == Some(0) => {
+                checks::Fault::Standby { service, id, node }
             }
-            (None, Some(Drained)) => (
-                "drained",
-                "It is drained.".into(),
-                format!("Run `serf drain -node={node} off` to put it back."),
-            ),
-            (Some(service), Some(Drained)) => {
-                let id = shell_argument(item.service_id.as_deref().unwrap_or_default(), "ID");
-                let command = if item.weight_override == Some(0) {
-                    format!("serf services weight -node={node} {id} reset")
-                } else {
-                    format!("serf drain -node={node} -service={id} off")
-                };
-                let remedy = format!("Run `{command}` to put it back.");
-                ("service-drained", format!("Its service '{service}' is drained."), remedy)
-            }
-            (service, _) => {
-                let subject =
-                    service.as_ref().map_or_else(|| "It".into(), |name| format!("Its service '{name}'"));
-                (item.status.as_str(), format!("{subject} is {}.", item.status), format!("{shows}."))
-            }
+            (Some(service), None) => checks::Fault::ServiceDrained { service, id, node },
         };
-        if !item.reason.is_empty() {
-            let kind = if item.is_failing() { "Last error" } else { "Reason" };
-            problem += &format!(" {kind}{place}: {}.", item.reason.trim_end_matches('.'));
-        }
-
-        Self {
-            node: item.node.clone(),
-            address: item.addr.clone(),
-            service: item.service.clone(),
-            ..Self::new(code, problem, remedy)
-        }
+        let label = format!("{}{place}", if check.is_some() { "Last error" } else { "Reason" });
+        let problem = checks::with_reason(fault.problem(), &label, &item.reason).at(&item.node, &item.addr);
+        Self { service, service_id, check, ..problem.into() }
     }
 }

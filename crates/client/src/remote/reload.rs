@@ -2,11 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::maintenance::MaintenanceError;
+use super::wire::MaintenanceCall;
 use crate::operations;
 
 operations! {
     /// With a process ID, any other agent does nothing and returns `None`.
     pub Reload(Option<u32>) -> Option<ReloadReport> = AGENT_RELOAD;
+    pub ReloadMember(MaintenanceCall<()>) -> Result<ReloadReport, MaintenanceError> = MAINTENANCE_RELOAD;
 }
 
 /// What a reload has done. Errors and warnings can quote the files, so they may be secret.

@@ -16,6 +16,8 @@ pub mod name {
     pub const HEALTH_PROBLEMS: &str = "health-problems";
     pub const HEALTH_COMPLETE_PROBLEMS: &str = "health-complete-problems";
 
+    pub const MESSAGES_CHECK: &str = "messages-check";
+
     pub const JOBS_CHOOSE: &str = "jobs-choose";
 
     pub const KEYS_ROTATE: &str = "keys-rotate";
@@ -24,6 +26,7 @@ pub mod name {
     pub const SERVICES_IN_ROTATION: &str = "services-in-rotation";
     pub const MAINTENANCE_STATUS: &str = "maintenance-status";
     pub const MAINTENANCE_RESTART: &str = "maintenance-restart";
+    pub const MAINTENANCE_RELOAD: &str = "maintenance-reload";
     pub const MAINTENANCE_DRAIN: &str = "maintenance-drain";
     pub const MAINTENANCE_WEIGHT: &str = "maintenance-weight";
     pub const MAINTENANCE_VERSIONS: &str = "maintenance-versions";
@@ -114,6 +117,19 @@ pub struct MaintenanceCall<T> {
 pub struct RestartRequest {
     /// The run to replace.
     pub run_id: u64,
+}
+
+/// The body of [`name::MESSAGES_CHECK`]: an event or a query that a dry run would send.
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct PlannedMessage {
+    pub is_query: bool,
+    pub name: String,
+    pub payload_bytes: u16,
+    pub nodes: Vec<String>,
+    pub tags: BTreeMap<String, String>,
+    pub timeout: Duration,
 }
 
 /// The body of [`name::JOBS_CHOOSE`].

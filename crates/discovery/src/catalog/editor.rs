@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use serfdom_proto::serf::Readiness;
+use serfdom_proto::serf::Knowledge;
 use serfdom_proto::swim::Name;
 
 use super::Catalog;
@@ -45,15 +45,9 @@ impl Editor {
         self.catalog.clone()
     }
 
-    pub fn set_readiness(&mut self, readiness: Readiness) {
-        if self.catalog.readiness != readiness {
-            Arc::make_mut(&mut self.catalog).readiness = readiness;
-        }
-    }
-
-    pub fn set_partial(&mut self, is_partial: bool) {
-        if self.catalog.is_partial != is_partial {
-            Arc::make_mut(&mut self.catalog).is_partial = is_partial;
+    pub fn set_knowledge(&mut self, knowledge: Knowledge) {
+        if self.catalog.knowledge != knowledge {
+            Arc::make_mut(&mut self.catalog).knowledge = knowledge;
         }
     }
 
@@ -78,7 +72,8 @@ impl Editor {
         let slot = self.catalog.order[position];
         let old = self.catalog.node(slot);
         node.hostname.clone_from(&old.hostname);
-        if node.has_member_of(old) && node.services_since(old).all(is_unchanged) {
+        let has_same_rest = (node.gossip_address(), &node.remarks) == (old.gossip_address(), &old.remarks);
+        if has_same_rest && node.has_member_of(old) && node.services_since(old).all(is_unchanged) {
             return;
         }
 

@@ -2,6 +2,7 @@
 
 mod editor;
 mod slots;
+pub mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -9,7 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_proto::serf::{Member, Readiness};
+use serfdom_proto::serf::{Knowledge, Member, Readiness};
 use serfdom_proto::swim::Name;
 use serfdom_proto::text::lossy;
 
@@ -37,9 +38,7 @@ pub struct Catalog {
     slots: Slots,
     /// The slots of all nodes, sorted by name.
     order: Arc<Vec<Slot>>,
-    /// The phase of the node when the catalog was built.
-    readiness: Readiness,
-    is_partial: bool,
+    knowledge: Knowledge,
     locality: Arc<Locality>,
 }
 
@@ -49,8 +48,7 @@ impl Catalog {
             local,
             slots: Slots::default(),
             order: Arc::default(),
-            readiness: Readiness::Joining,
-            is_partial: false,
+            knowledge: Knowledge::default(),
             locality: Arc::default(),
         }
     }
@@ -62,7 +60,9 @@ impl Catalog {
 
     pub fn of_nodes(local: String, nodes: impl IntoIterator<Item = Node>, awaits_join: bool) -> Arc<Self> {
         let mut editor = Editor::new(local);
-        editor.set_readiness(if awaits_join { Readiness::Joining } else { Readiness::HasState });
+        if !awaits_join {
+            editor.set_knowledge(Knowledge::of_phase(Readiness::HasState, false));
+        }
         for node in nodes {
             editor.insert(node);
         }
@@ -85,7 +85,11 @@ impl Catalog {
     }
 
     pub fn local_node(&self) -> Option<&Node> {
-        let position = self.order.binary_search_by(|&slot| self.node(slot).name.cmp(&self.local)).ok()?;
+        self.named(&self.local)
+    }
+
+    pub fn named(&self, name: &str) -> Option<&Node> {
+        let position = self.order.binary_search_by(|&slot| self.node(slot).name.as_str().cmp(name)).ok()?;
         Some(self.node(self.order[position]))
     }
 
@@ -116,29 +120,16 @@ impl Catalog {
         selection
     }
 
-    pub fn readiness(&self) -> Readiness {
-        self.readiness
-    }
-
-    /// Whether the agent has no full member list of its cluster yet. The nodes may then be incomplete.
-    pub fn awaits_join(&self) -> bool {
-        self.readiness < Readiness::HasMembers
-    }
-
-    /// Whether the catalog has all members with all their services.
-    pub fn is_complete(&self) -> bool {
-        self.readiness >= Readiness::HasMemberStates
-    }
-
-    /// Whether the agent has stopped waiting for the rest of its cluster. It then answers for what the catalog has, but
-    /// must not deny that anything else exists.
-    pub fn is_partial(&self) -> bool {
-        self.is_partial
+    /// How far the node could be trusted when the catalog was built.
+    pub fn knowledge(&self) -> Knowledge {
+        self.knowledge
     }
 
     /// Whether clients may get the services. An empty partial list would only make them drop what they have.
     pub fn serves_services(&self) -> bool {
-        self.is_complete() || (self.is_partial && self.nodes().any(|node| !node.services.is_empty()))
+        let services = self.knowledge.services;
+        services.is_whole()
+            || (services.is_unconfirmed() && self.nodes().any(|node| !node.services.is_empty()))
     }
 
     /// Whether the agent cannot tell if there is an instance with this name and these tags.
@@ -147,7 +138,7 @@ impl Catalog {
             name.is_none_or(|name| service.has_name(name)) && tags.iter().all(|tag| service.has_tag(tag))
         };
         let selects_all = name.is_none() && tags.is_empty();
-        self.is_partial
+        self.knowledge.services.is_unconfirmed()
             && !selects_all
             && !self.nodes().flat_map(Instance::all_of).any(|it| is_selected(it.service))
     }

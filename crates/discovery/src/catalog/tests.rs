@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use serfdom_proto::serf::{Member, Readiness};
+use serfdom_proto::serf::{Knowledge, Member, Readiness};
 use serfdom_proto::swim::Rng;
 
 use super::{Catalog, Editor};
@@ -102,7 +102,7 @@ fn sorted_nodes(catalog: &Catalog) -> Vec<Node> {
 fn catalog_after_random_changes_equals_one_that_is_built_whole() {
     let mut rng = Rng::from_seed([3; 32]);
     let mut editor = Editor::new("a".into());
-    editor.set_readiness(Readiness::HasState);
+    editor.set_knowledge(Knowledge::of_phase(Readiness::HasState, false));
     let mut members = BTreeMap::new();
 
     for _ in 0..1500 {

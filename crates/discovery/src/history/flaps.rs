@@ -10,7 +10,7 @@ use super::entry::{Change, Entry, Subject};
 /// How long an outage counts.
 pub const FLAP_WINDOW: Duration = Duration::from_secs(5 * 60);
 /// A member with this many outages flaps. So does one whose return the node has delayed.
-const OUTAGES_MIN: usize = 3;
+pub(crate) const OUTAGES_MIN: usize = 3;
 
 #[derive(Default)]
 struct Tally {

@@ -20,11 +20,13 @@ pub struct Queues {
     by_topic: VecMap<Topic, Queue>,
     /// The number of entries that earlier runs have dropped.
     dropped_before: u64,
+    /// When this history began, in microseconds since 1970. It is 0 if an older release has stored it.
+    pub origin: u64,
 }
 
 impl Queues {
     pub fn with_dropped(dropped_before: u64) -> Self {
-        Self { by_topic: VecMap::new(), dropped_before }
+        Self { by_topic: VecMap::new(), dropped_before, origin: 0 }
     }
 
     pub fn push(&mut self, entry: Entry) {

@@ -21,8 +21,8 @@ pub(super) const CHECKS_KEY: &str = "serfdom:checks";
 const DRAIN_KEY: &str = "serfdom:drain";
 /// The key of the problems that an agent reports about itself. It is always in its further part.
 pub const PROBLEMS_KEY: &str = "serfdom:problems";
-/// The key of the names that an agent's clients have registered and deregistered. It is always in its further part.
-pub const REGISTRY_KEY: &str = "serfdom:registry";
+/// The keys of the names that an agent's clients have registered begin with this. All are in the part of this prefix.
+pub const NAME_PREFIX: &str = "serfdom:name:";
 /// The keys of the actions that an agent reports for the history begin with this. All are in the part of this prefix.
 pub const ACTION_PREFIX: &str = "serfdom:action:";
 /// A reader looks at this many of those records. No more fit into the room that an agent gives them.
@@ -113,6 +113,19 @@ impl AnnouncedState {
     /// A record that is always in its further part.
     pub fn further_record(&self, key: &str) -> Option<&[u8]> {
         further_record(&self.state, key)
+    }
+
+    /// The record with the key [`NAME_PREFIX`] and this name.
+    pub fn named_record(&self, name: &str) -> Option<&[u8]> {
+        self.state.part(part_of(NAME_PREFIX))?.get(&format!("{NAME_PREFIX}{name}"))
+    }
+
+    /// The names that have this record.
+    pub fn names_with(&self, wanted: &[u8]) -> impl Iterator<Item = &str> {
+        let records = self.state.part(part_of(NAME_PREFIX)).into_iter().flat_map(MemberState::iter);
+        records
+            .filter(move |(_, record)| *record == wanted)
+            .filter_map(|(key, _)| key.strip_prefix(NAME_PREFIX))
     }
 
     /// Whether the further part for the service with this ID has arrived.

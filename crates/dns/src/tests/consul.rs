@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serfdom::proto::serf::Readiness;
+use serfdom::proto::serf::{Knowledge, Readiness};
 use serfdom_discovery::catalog::{Catalog, Editor};
 use serfdom_discovery::service::CheckResult;
 use serfdom_discovery::service::details::Details;
@@ -123,7 +123,7 @@ fn domain_consul_has_both_kinds_of_names() {
 fn consul_services_fail_until_they_have_arrived() {
     let mut editor = Editor::new("a".into());
     editor.insert(testing::node("a 10.0.0.1 alive | web 80"));
-    editor.set_readiness(Readiness::HasMembers);
+    editor.set_knowledge(Knowledge::of_phase(Readiness::HasMembers, false));
 
     let cases = [
         ("web.service.consul A", "SERVFAIL"),
@@ -148,7 +148,7 @@ fn host_names_missing_ports_and_warnings_apply_in_both_domains() {
 
     let mut editor = Editor::new("a".into());
     editor.insert(node);
-    editor.set_readiness(Readiness::HasState);
+    editor.set_knowledge(Knowledge::of_phase(Readiness::HasState, false));
     let zone = zone_with("serf", "dc1", &editor.catalog());
 
     for domain in ["serf", "dc1.consul"] {

@@ -1,6 +1,6 @@
 //! The names of services, and a zone that changes in steps.
 
-use serfdom::proto::serf::Readiness;
+use serfdom::proto::serf::{Knowledge, Readiness};
 use serfdom_discovery::catalog::Editor;
 use serfdom_discovery::testing;
 use serfdom_discovery::testing::{catalog, catalog_with_outages};
@@ -85,7 +85,7 @@ fn unreachable_instances_leave_at_most_half_of_an_answer() {
 fn services_fail_until_they_have_arrived_but_tags_resolve() {
     let mut editor = Editor::new("a".into());
     editor.insert(testing::node("a 10.0.0.1 alive role=web | web 80"));
-    editor.set_readiness(Readiness::HasMembers);
+    editor.set_knowledge(Knowledge::of_phase(Readiness::HasMembers, false));
     let zone = zone_of(editor.catalog());
 
     let answers =
@@ -121,7 +121,7 @@ fn zone_after_random_changes_answers_like_one_that_is_built_whole() {
     ];
     let mut rng = Rng::from_seed([4; 32]);
     let mut editor = Editor::new("a".into());
-    editor.set_readiness(Readiness::HasState);
+    editor.set_knowledge(Knowledge::of_phase(Readiness::HasState, false));
     let mut zone = zone_of(editor.catalog());
 
     for _ in 0..300 {

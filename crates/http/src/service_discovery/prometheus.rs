@@ -69,7 +69,8 @@ pub(crate) async fn prometheus_targets(cx: Context, Query(query): Query<Promethe
     let endpoints = Endpoints::parse(&r#where, &port)?;
 
     let Some(selection) = service_selection(service, tag, local)? else {
-        let catalog = cx.core().catalog().complete(Readiness::HasMembers).await.map_err(try_later)?;
+        cx.core().catalog().require(Readiness::HasMembers).await.map_err(try_later)?;
+        let catalog = cx.core().catalog().settled().await;
         return cx.expensive_on_thread(move || Json(members(&catalog, &endpoints, all))).await;
     };
     if !port.is_empty() {

@@ -93,7 +93,7 @@ pub use pattern::{PATTERN_MAX, Pattern, PatternError};
 pub use policy::{PING_PAYLOAD_MAX, PingPolicy, Policies};
 pub use query::{INTERNAL_PREFIX, Query, QueryEvent, QueryKey, QueryOutcome, QueryReply, RespondError};
 #[doc(hidden)]
-pub use readiness::Readiness;
+pub use readiness::{Certainty, Knowledge, Readiness};
 pub use request::{BODY_MAX, Request, RequestError, RequestKey};
 pub use sites::is_site_name;
 pub use stats::{Gauges, Stats};

@@ -153,6 +153,9 @@ pub struct Gauges {
     /// Names that a second node has claimed recently, unless their member has since moved there or is gone.
     #[doc(hidden)]
     pub disputed_names: usize,
+    /// How many of the latest probes in a row were answered only on a stream.
+    #[doc(hidden)]
+    pub stream_only_probes: u32,
     /// Local health score of the gossip layer. 0 is healthy.
     pub health_score: u32,
     /// Lamport clock of join and leave intents.

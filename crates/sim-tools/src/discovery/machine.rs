@@ -33,12 +33,13 @@ pub(crate) enum Plant {
     HidesFullDisk,
     DropsHandover,
     IgnoresRoles,
+    OverlooksFailures,
 }
 
 pub(super) struct Machine {
     at: NodeIndex,
     rng: Rng,
-    plant: Option<Plant>,
+    pub(super) plant: Option<Plant>,
     /// The IDs of the applications that are down. The empty ID stands for the check of the node.
     pub(super) broken: BTreeSet<String>,
     pub(super) disk: Disk,

@@ -3,6 +3,7 @@
 
 mod client;
 mod join_list;
+mod judgement;
 mod machine;
 
 use std::collections::BTreeSet;
@@ -29,6 +30,7 @@ use self::machine::{Machine, Plant};
 const VIEWS_AGREE: &str = "all views agree at rest";
 const CHANGES_SURVIVE: &str = "a confirmed change survives a power failure";
 const RESTART_IS_UNSEEN: &str = "a restart changes no answer";
+const PROBLEMS_ARE_TRUE: &str = "the list of problems is true";
 const ROLES_HOLD: &str = "no answer exceeds a role";
 
 /// The agents work once in this time.
@@ -97,7 +99,7 @@ impl Cluster<'_> {
             self.recover()?;
             self.restart()?;
         }
-        Ok(())
+        self.judge_faults()
     }
 
     fn install(&mut self) {
@@ -254,6 +256,7 @@ impl Cluster<'_> {
             self.check_services()?;
             let verdict =
                 self.check_rest().and_then(|()| self.check_answers(VIEWS_AGREE, &self.right_answer()));
+            let verdict = verdict.and_then(|()| self.check_problems(None));
             if verdict.is_ok() || self.sim.now() >= end {
                 return verdict;
             }
@@ -402,6 +405,7 @@ mod tests {
             (Plant::HidesFullDisk, CHANGES_SURVIVE),
             (Plant::DropsHandover, RESTART_IS_UNSEEN),
             (Plant::IgnoresRoles, ROLES_HOLD),
+            (Plant::OverlooksFailures, PROBLEMS_ARE_TRUE),
         ] {
             let is_caught =
                 |seed| run(seed, Some(plant), None).is_err_and(|violation| violation.rule == rule);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serfdom::internal::apply_update;
-use serfdom::proto::serf::Readiness;
+use serfdom::proto::serf::Knowledge;
 use serfdom::{MemberUpdate, MemberUpdates, Serf, Status};
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::locality::Locality;
@@ -41,21 +41,18 @@ impl Follower {
         self.latest = self.view.catalog();
     }
 
-    /// Applies some changes. Returns the catalog if no more are waiting. The arguments must be read before the call.
-    pub(super) fn step(&mut self, readiness: Readiness, is_partial: bool) -> Option<Arc<Catalog>> {
+    /// Applies some changes. Returns the catalog if no more are waiting. The argument must be read before the call.
+    pub(super) fn step(&mut self, knowledge: Knowledge) -> Option<Arc<Catalog>> {
         let updates = self.updates.take(STEP);
         let is_last = updates.len() < STEP;
-        if updates.is_empty()
-            && readiness == self.latest.readiness()
-            && is_partial == self.latest.is_partial()
-        {
+        if updates.is_empty() && knowledge == self.latest.knowledge() {
             return Some(self.latest.clone());
         }
 
         for update in updates {
             self.apply(update);
         }
-        self.view.set_readiness(readiness, is_partial);
+        self.view.set_knowledge(knowledge);
 
         let catalog = self.view.catalog();
         self.examine_changes(&catalog);

@@ -1,15 +1,16 @@
 //! The current catalog of a running agent.
 
 mod follower;
-pub(super) mod warnings;
+mod warnings;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use serfdom::proto::serf::Readiness;
+use serfdom::proto::serf::{Certainty, Knowledge, Readiness};
 use serfdom::trust::Right;
 use serfdom::{Condition, Member, Name, Serf};
 use serfdom_client::remote::services::Selection;
 use serfdom_config::Config;
+use serfdom_discovery::catalog::survey::Survey;
 use serfdom_discovery::catalog::{AWAITS_JOIN, AWAITS_SERVICES, Catalog, RoundTrips};
 use serfdom_discovery::locality::Locality;
 use serfdom_templates::{Cluster, Snapshot, view};
@@ -29,6 +30,8 @@ pub struct LiveCatalog {
     locality: watch::Sender<Arc<Locality>>,
     /// `None` until the first request.
     follower: Mutex<Option<Follower>>,
+    /// The last survey, and the catalog that it describes.
+    survey: Mutex<(Weak<Catalog>, Arc<Survey>)>,
 }
 
 /// The members for service discovery at one time.
@@ -54,12 +57,8 @@ impl Incomplete {
         if is_unknown { Err(Self::Services) } else { Ok(()) }
     }
 
-    fn check(reached: Readiness, wanted: Readiness) -> Result<(), Self> {
-        match reached {
-            _ if reached >= wanted => Ok(()),
-            Readiness::Joining | Readiness::Settling => Err(Self::Members),
-            _ => Err(Self::Services),
-        }
+    fn of(knowledge: Knowledge) -> Self {
+        if knowledge.members.is_whole() { Self::Services } else { Self::Members }
     }
 }
 
@@ -71,6 +70,7 @@ impl LiveCatalog {
             serves_dns: config.dns_addr.is_some(),
             locality: watch::Sender::new(Arc::new(config.locality.clone())),
             follower: Mutex::default(),
+            survey: Mutex::default(),
         }
     }
 
@@ -122,26 +122,17 @@ impl LiveCatalog {
         self.current().await
     }
 
-    /// Like [`Self::settled`], but only if the catalog has reached this phase.
-    pub async fn complete(&self, wanted: Readiness) -> Result<Arc<Catalog>, Incomplete> {
-        let catalog = self.settled().await;
-        Incomplete::check(catalog.readiness(), wanted)?;
-        Ok(catalog)
-    }
-
     /// Like [`Self::settled`], but only if the catalog [serves its services](Catalog::serves_services).
     pub async fn with_services(&self) -> Result<Arc<Catalog>, Incomplete> {
         let catalog = self.settled().await;
-        if !catalog.serves_services() {
-            Incomplete::check(catalog.readiness(), Readiness::HasMemberStates)?;
-        }
-        Ok(catalog)
+        if catalog.serves_services() { Ok(catalog) } else { Err(Incomplete::of(catalog.knowledge())) }
     }
 
-    /// Fails like [`Self::complete`], but builds no catalog.
+    /// [Waits](Self::wait_for) for a phase, and fails unless the node has reached it. It builds no catalog.
     pub async fn require(&self, wanted: Readiness) -> Result<(), Incomplete> {
         self.wait_for(wanted).await;
-        Incomplete::check(self.serf.readiness(), wanted)
+        let knowledge = self.serf.knowledge();
+        if knowledge.phase() >= wanted { Ok(()) } else { Err(Incomplete::of(knowledge)) }
     }
 
     /// The catalog with the statuses of `serf members`, also while the node is cut off.
@@ -149,7 +140,7 @@ impl LiveCatalog {
         if self.serf.stats().gauges.cut_off {
             let members =
                 Vec::from_iter(self.serf.members().iter().filter_map(|it| admitted(&self.serf, it.clone())));
-            Catalog::new(self.serf.name().to_string(), &members, self.awaits_members())
+            Catalog::new(self.serf.name().to_string(), &members, self.awaits_join())
                 .with_locality(self.locality())
         } else {
             self.get()
@@ -159,7 +150,7 @@ impl LiveCatalog {
     /// Waits for a phase that the node is about to reach. A client then receives a late answer instead of a short list
     /// or an error. A node that has found no cluster is not about to reach any.
     pub async fn wait_for(&self, wanted: Readiness) {
-        if (Readiness::Settling..wanted).contains(&self.serf.readiness()) {
+        if self.serf.knowledge().members != Certainty::Waiting {
             self.serf.wait_for_readiness(wanted).await;
         }
     }
@@ -191,6 +182,15 @@ impl LiveCatalog {
             || verified.role.patterns().any(|pattern| pattern == (Right::Tag, tag.as_str()))
     }
 
+    /// After a change, this reads all instances, so another thread should call it.
+    pub(super) fn survey(&self, catalog: &Arc<Catalog>) -> Arc<Survey> {
+        let mut last = self.survey.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.0.as_ptr() != Arc::as_ptr(catalog) {
+            *last = (Arc::downgrade(catalog), Arc::new(Survey::of(catalog)));
+        }
+        last.1.clone()
+    }
+
     pub fn round_trips(&self) -> RoundTrips {
         let Some(local) = self.serf.coordinate() else { return RoundTrips::new() };
         let coordinates = self.serf.coordinates().into_iter();
@@ -198,7 +198,7 @@ impl LiveCatalog {
     }
 
     fn step(&self) -> Option<Arc<Catalog>> {
-        self.with_follower(|follower| follower.step(self.serf.readiness(), self.serf.has_partial_view()))
+        self.with_follower(|follower| follower.step(self.serf.knowledge()))
     }
 
     fn with_follower<T>(&self, work: impl FnOnce(&mut Follower) -> T) -> T {
@@ -232,11 +232,6 @@ impl LiveCatalog {
         members.extend(silent.into_iter().filter_map(|member| admitted(&self.serf, member)));
         Published { members, unreachable }
     }
-
-    /// Whether the member list is incomplete, or may be.
-    fn awaits_members(&self) -> bool {
-        self.serf.readiness() < Readiness::HasMembers
-    }
 }
 
 impl Cluster for LiveCatalog {
@@ -257,7 +252,7 @@ impl Cluster for LiveCatalog {
     }
 
     fn awaits_join(&self) -> bool {
-        self.awaits_members()
+        !self.serf.knowledge().members.is_whole()
     }
 
     async fn round_trips(&self) -> Result<RoundTrips, String> {

@@ -5,9 +5,9 @@ use serfdom::Name;
 use serfdom::proto::vec_map::VecMap;
 use serfdom_discovery::names::{LABEL_MAX, stable_hash};
 use serfdom_discovery::node::Node;
-use serfdom_discovery::tags::{has_control_character, is_invalid_port};
+use serfdom_discovery::tags::tag_warning;
 use serfdom_support::logging::log_limiter::LogLimiter;
-use serfdom_support::text::{logged_name, quote};
+use serfdom_support::text::logged_name;
 
 use crate::telemetry::Telemetry;
 
@@ -86,16 +86,4 @@ impl Warnings {
         }
         warnings
     }
-}
-
-/// Why load balancers cannot use a tag.
-pub(in crate::core) fn tag_warning(key: &str, value: &str) -> Option<String> {
-    let problem = if is_invalid_port(key, value) {
-        format!("is {}, which is not a port; set a number from 1 to 65535", quote(value.as_bytes()))
-    } else if has_control_character(value) {
-        "has a line break or control character, which templates reject".to_owned()
-    } else {
-        return None;
-    };
-    Some(format!("tag '{}' {problem}", logged_name(key.as_bytes())))
 }

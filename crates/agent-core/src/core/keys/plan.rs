@@ -18,7 +18,7 @@ use serfdom::proto::serf::trust::covers_name;
 use serfdom::trust::{Invitation, Role};
 use serfdom::{Member, Name, Serf, Status};
 use serfdom_client::remote::keys::Options;
-use serfdom_support::confirmation::first_names;
+use serfdom_discovery::names::first_names;
 use serfdom_support::text::{logged_name, lossy, printable};
 
 use super::faults::{Faults, first_of};

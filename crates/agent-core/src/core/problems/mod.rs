@@ -1,93 +1,65 @@
-//! The one list of problems: what this agent sees of the cluster, and what each member says about itself.
+//! Gathers the facts from which [`assess`] makes the list of problems, and serves that list to the doctor and the metrics.
 
 mod announcement;
 pub(super) mod own;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serfdom::proto::trees::CollectTree;
-use serfdom::{Name, Status};
+use serfdom::Status;
+use serfdom::proto::serf::Readiness;
+use serfdom_client::message::DoctorResponse;
 use serfdom_client::remote::problems::Problem;
-use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::local::actions::Omission;
-use serfdom_discovery::loopback::loopback_services;
-use serfdom_discovery::shell::shell_argument;
-use serfdom_support::confirmation::unlisted_absent;
+use serfdom_discovery::problems::findings::is_finding;
+use serfdom_discovery::problems::{Facts, Roles, assess};
 use serfdom_support::task::unblock;
 use tokio::sync::Mutex;
 use tokio::task::JoinError;
 
 use super::Core;
-use super::catalog::warnings::tag_warning;
-use super::trust::admitted;
-use crate::doctor::known;
+use super::values::status::status_of;
+use crate::doctor;
 use crate::history::CheckErrors;
-use crate::model::document::service_documents;
-use crate::problems::{Fault, Source};
+use crate::model::trust::key_fingerprints;
+use crate::problems::Source;
+use crate::telemetry::cluster::ClusterView;
 
 impl Core {
-    /// The current problems, errors first. It sends nothing and doesn't wait for the cluster.
+    /// The current problems, errors first.
     pub(crate) async fn problems(self: &Arc<Self>, errors: CheckErrors) -> Result<Vec<Problem>, JoinError> {
-        /// One list at a time limits the threads and the memory.
-        static LISTING: Mutex<()> = Mutex::const_new(());
-
-        self.review_disk().await;
-        let listing = LISTING.lock().await;
-        let (observations, shows_secrets) = (self.observations(), errors == CheckErrors::Included);
-        let (core, catalog) = (self.clone(), self.catalog.current().await);
-
-        unblock(move || {
-            let _listing = listing;
-            let mut all = core.service_problems(&catalog);
-            all.extend(core.member_problems(&catalog));
-            for mut item in core.health_problems(errors)().into_iter().filter(|item| !item.is_drain()) {
-                if errors == CheckErrors::Omitted {
-                    item.reason.clear();
-                }
-                all.push(Problem::of_item(&item, ""));
-            }
-            all.extend(known::problems(
-                &core.serf,
-                &core.telemetry,
-                &core.catalog.locality(),
-                observations,
-                shows_secrets,
-            ));
-
-            let (mut problems, warnings): (Vec<_>, Vec<_>) = all.into_iter().partition(Problem::is_error);
-            problems.extend(warnings);
-            problems
-        })
-        .await
+        self.with_facts(errors, |_, facts| assess(facts).into_iter().map(Problem::from).collect()).await
     }
 
-    fn service_problems(&self, catalog: &Catalog) -> Vec<Problem> {
-        if !catalog.serves_services() {
-            return vec![Problem::services_unknown()];
-        }
+    /// All metrics for Prometheus.
+    pub async fn metrics_page(self: &Arc<Self>) -> Result<String, JoinError> {
+        let page = |core: &Self, facts: &Facts| {
+            let mut cluster = ClusterView::of(facts, core.serf.values().digest());
+            cluster.failing_files =
+                core.template_failures.by_file().into_iter().map(|(file, _)| file).collect();
+            core.telemetry.page(cluster, facts)
+        };
+        self.with_facts(CheckErrors::Omitted, page).await
+    }
 
-        let services = service_documents(&catalog.instances(|_, _| true));
-        let mut problems: Vec<_> =
-            services.iter().filter(|it| it.available == 0).map(Problem::unavailable).collect();
+    /// Probes one address, or the members if it is empty, and adds the problems that concern them.
+    pub(crate) async fn diagnose(self: &Arc<Self>, address: String) -> Result<DoctorResponse, JoinError> {
+        let doctor = self.doctor.lock().await;
+        // Boxed, because each caller would otherwise reserve the memory for all probes.
+        let mut report = Box::pin(doctor::examine(&doctor, &self.serf, &address)).await;
 
-        let mut named: BTreeSet<String> = services.into_iter().map(|service| service.name).collect_tree();
-        for (service, member) in self.history.departed_services() {
-            if named.insert(service.clone()) {
-                problems
-                    .push(self.problem_of(&member, &Fault::ServiceGone { service, name: argument(&member) }));
-            }
+        self.examine_disk(true).await;
+        if address.is_empty() {
+            self.serf.wait_for_readiness(Readiness::HasState).await;
         }
-        for (service, member) in self.history.lost_services() {
-            if named.insert(service.clone()) {
-                let word = shell_argument(&service, "NAME").to_owned();
-                problems.push(self.problem_of(&member, &Fault::ServiceLost { service, word }));
-            }
-        }
-        for (service, (node, address)) in loopback_services(catalog) {
-            problems.push(self.problem_of(&node.id, &Fault::LoopbackService { service, address }));
-        }
-        problems
+        let local = self.name().to_string();
+        let add_problems = move |_: &Self, facts: &Facts| {
+            let found = assess(facts).into_iter().filter(|problem| is_finding(problem, &local, &address));
+            let (own, others): (Vec<_>, Vec<_>) =
+                found.map(|it| Problem::from(it).finding()).partition(|it| it.node == local.as_str());
+            report.findings = [own, report.findings, others].concat();
+            report
+        };
+        self.with_facts(CheckErrors::Included, add_problems).await
     }
 
     /// Ends the problems about a service that is gone.
@@ -96,40 +68,58 @@ impl Core {
         self.reports().set(Source::Omitted(Omission::Service(name.to_owned())), None);
     }
 
-    fn member_problems(&self, catalog: &Catalog) -> Vec<Problem> {
-        let down =
-            |name: &Name, state| self.problem_of(name, &Fault::MemberDown { state, name: argument(name) });
+    /// Gathers all facts on another thread. It doesn't wait for the cluster, so an agent that cannot join has them too.
+    async fn with_facts<T: Send + 'static>(
+        self: &Arc<Self>,
+        errors: CheckErrors,
+        work: impl FnOnce(&Self, &Facts) -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        /// One at a time limits the threads and the memory.
+        static TURN: Mutex<()> = Mutex::const_new(());
 
-        let mut problems: Vec<_> =
-            unlisted_absent(&self.serf).iter().map(|name| down(name, "absent")).collect();
-        for (member, condition) in self.serf.conditions() {
-            match member.status {
-                Status::Failed => problems.push(down(&member.name, "down")),
-                Status::Alive if condition.is_unreachable => problems.push(down(&member.name, "unreachable")),
-                Status::Alive if member.name != *self.name() => {
-                    let announced = announcement::read(&self.serf, &member);
-                    if !announced.is_empty() && admitted(&self.serf, member).is_some() {
-                        problems.extend(announced);
-                    }
-                }
-                _ => {}
-            }
-        }
+        self.review_disk().await;
+        let turn = TURN.lock().await;
+        let (core, catalog) = (self.clone(), self.catalog.current().await);
 
-        for node in catalog.nodes().filter(|node| node.is_alive()) {
-            let warning = node.tags.iter().find_map(|(key, value)| tag_warning(key, value));
-            problems.extend(warning.map(|text| self.problem_of(&node.id, &Fault::InvalidTag { text })));
-        }
-        problems
+        unblock(move || {
+            let _turn = turn;
+            let mut facts = core.node_facts();
+            facts.shows_secrets = errors == CheckErrors::Included;
+            facts.shows_check_errors = errors != CheckErrors::Omitted;
+            facts.survey = core.catalog.survey(&catalog);
+            facts.affected = core.affected(&facts.survey, errors);
+            facts.knowledge.services = catalog.knowledge().services;
+            facts.catalog = catalog;
+            facts.roles = core.roles(&facts);
+            core.history.add_to(&mut facts);
+            work(&core, &facts)
+        })
+        .await
     }
 
-    fn problem_of(&self, name: &Name, fault: &Fault) -> Problem {
-        let address = self.serf.member(name).map(|member| member.addr.to_string());
-        fault.problem(name.as_bytes(), address.unwrap_or_default())
+    /// The facts that need no catalog.
+    fn node_facts(&self) -> Facts {
+        let mut facts = self.own_facts();
+        self.serf.inspect(|node, now| facts.read_node(node, now));
+        facts.members = self.serf.members();
+        facts.locality = self.catalog.locality();
+        facts.values = status_of(&self.serf);
+        facts.has_data_dir = self.data_dir.is_some();
+        facts.incidents = self.telemetry.incidents(&self.serf.stats());
+        facts.lost_address = self.serf.lost_address();
+        facts
     }
-}
 
-/// A member's name in a suggested command.
-fn argument(name: &Name) -> String {
-    shell_argument(&name.to_string(), "NAME").to_owned()
+    fn roles(&self, facts: &Facts) -> Option<Roles> {
+        let status = self.serf.trust().status()?;
+        let live = facts.members.iter().filter(|member| member.status == Status::Alive);
+        Some(Roles {
+            keys: key_fingerprints(&self.serf, &status.intents),
+            excluded: self.serf.keys().excluded_invitations(),
+            members: live
+                .filter_map(|it| Some((it.name.clone(), self.serf.trust().member(&it.name)?)))
+                .collect(),
+            status,
+        })
+    }
 }

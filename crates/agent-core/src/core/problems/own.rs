@@ -2,23 +2,22 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt;
 use futures_util::future::join;
 use serfdom_client::remote::problems::ContainerReport;
 use serfdom_client::remote::reload::ReloadReport;
 use serfdom_discovery::history::entry::shortened_reason;
+use serfdom_discovery::problems::Facts;
 use serfdom_support::task::unblock;
-use serfdom_templates::failures::{REPORT_LIFETIME, Step};
+use serfdom_templates::failures::REPORT_LIFETIME;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::core::local::service_files::copied_services;
 use crate::core::values::NO_DATA_DIR;
 use crate::core::{Core, data_dir};
-use crate::doctor::known::Observations;
-use crate::doctor::templates;
 use crate::problems::{Fault, Reports, Source};
 
 /// A list doesn't wait longer for a slow disk, and has the faults of the last look instead.
@@ -36,41 +35,24 @@ impl Core {
         self.telemetry.reports()
     }
 
-    pub(in crate::core) fn observations(&self) -> Observations {
-        let mut reported = self.own_faults();
-        if self.data_dir.is_none() && self.values.has_warned() {
-            reported.push(Fault::Setup { error: NO_DATA_DIR.to_owned() });
+    /// The facts that the agent has about itself. They read no member.
+    pub(super) fn own_facts(&self) -> Facts {
+        let stats = self.serf.stats();
+        Facts {
+            gauges: stats.gauges,
+            reached_limit: (stats.gossip.refused_claims > 0).then_some(self.members_max),
+            reported: self.own_faults(),
+            ..Facts::new(self.name().clone(), SystemTime::now())
         }
-        reported.extend(self.template_failures.list().into_iter().map(templates::fault_of));
-        Observations {
-            has_data_dir: self.data_dir.is_some(),
-            flapping: self.history.flapping_members(),
-            reported,
-        }
-    }
-
-    /// Leaves out what ends as soon as a peer could hear of it, and the advice that a whole fleet would share.
-    pub(super) fn faults_for_peers(&self) -> Vec<Fault> {
-        let mut faults = self.own_faults();
-        faults.retain(|fault| !matches!(fault, Fault::JoinFailing { .. } | Fault::Setup { .. }));
-
-        let failures = self.template_failures.list().into_iter().filter(|failure| failure.step != Step::Join);
-        faults.extend(failures.map(templates::fault_of));
-        faults
     }
 
     fn own_faults(&self) -> Vec<Fault> {
         let mut faults = self.reports().faults();
-        let gauges = self.serf.stats().gauges;
-        let live = gauges.members - gauges.failed - gauges.left;
-        if live > 1 {
-            faults.retain(|fault| !matches!(fault, Fault::JoinFailing { .. }));
+        if self.data_dir.is_none() && self.values.has_warned() {
+            faults.push(Fault::Setup { error: NO_DATA_DIR.to_owned() });
         }
 
-        if live >= self.members_max && self.serf.stats().gossip.refused_claims > 0 {
-            faults.push(Fault::MembersFull { max: self.members_max });
-        }
-
+        faults.extend(self.template_failures.faults());
         faults.extend(self.restarts.failure().map(|error| Fault::RestartFailed { error }));
         faults.extend(
             self.history.write_failure().map(|error| Fault::WriteFailed { what: "its history", error }),
@@ -142,6 +124,7 @@ impl Core {
         let doomed = report.next_start_errors.iter().cloned().map(|error| Fault::NextStartFails { error });
         let pending = (!report.restart_for.is_empty())
             .then(|| Fault::RestartNeeded { keys: report.restart_for.join(", ") });
+        self.template_failures.forget_stopped();
         self.reports().set(Source::Reload, rejected.take(1).chain(doomed.take(1)).chain(pending));
 
         let mut changed = report.changed.clone();

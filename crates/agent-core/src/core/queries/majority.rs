@@ -26,7 +26,7 @@ pub enum NoMajority {
 
 /// Confirms that more than half of the alive and absent members answer a ping, and at least `min`.
 pub async fn confirm_majority(serf: Serf, catalog: Arc<Catalog>, min: usize) -> Result<(), NoMajority> {
-    if catalog.awaits_join() {
+    if !catalog.knowledge().members.is_whole() {
         return Err(NoMajority::AwaitsJoin);
     }
 

@@ -2,7 +2,7 @@
 
 pub mod error;
 pub mod history;
-mod status;
+pub(super) mod status;
 pub mod versions;
 
 use std::sync::atomic::AtomicBool;
@@ -200,7 +200,12 @@ impl Core {
     /// The status after the same wait as that of a read, so that it also applies to the next read.
     pub(crate) async fn value_status(&self) -> Status {
         self.serf.wait_for_readiness(Readiness::HasState).await;
-        status::status_of(&self.serf)
+        let mut status = status::status_of(&self.serf);
+        status.data_dir_problems = self.serf.data_dir_problems();
+        if !status.data_dir_problems.is_empty() {
+            self.examine_disk(true).await;
+        }
+        status
     }
 
     /// Deletes the keys that begin with `prefix`. Returns their number.

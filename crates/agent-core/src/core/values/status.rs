@@ -11,7 +11,8 @@ fn date(nanos: u64) -> String {
     rfc3339(UNIX_EPOCH + Duration::from_nanos(nanos))
 }
 
-pub(super) fn status_of(serf: &Serf) -> Status {
+/// It leaves out the problems of the data directory, which take a look at the disk.
+pub(in crate::core) fn status_of(serf: &Serf) -> Status {
     let node = serf.values().status();
     let mut status = Status::default();
 
@@ -42,6 +43,5 @@ pub(super) fn status_of(serf: &Serf) -> Status {
     status.dropped = node.dropped;
     status.retained = node.retained;
     status.retained_elsewhere = node.retained_elsewhere.iter().map(|name| lossy(name.as_bytes())).collect();
-    status.data_dir_problems = serf.data_dir_problems();
     status
 }

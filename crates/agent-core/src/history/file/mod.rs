@@ -35,6 +35,13 @@ struct Header {
     /// The number of entries that were dropped before the first line.
     #[serde(default)]
     dropped: u64,
+    /// See [`Queues::origin`].
+    #[serde(default, skip_serializing_if = "is_unknown")]
+    origin: u64,
+}
+
+fn is_unknown(origin: &u64) -> bool {
+    *origin == 0
 }
 
 /// Why a file is kept under another name.
@@ -93,11 +100,14 @@ impl HistoryFile {
     }
 
     /// Replaces all lines. After an error, the file has its former content.
-    pub(super) fn rewrite(&mut self, entries: &[Entry], dropped: u64) -> Result<(), FileError> {
+    pub(super) fn rewrite(&mut self, entries: &[Entry], dropped: u64, origin: u64) -> Result<(), FileError> {
         self.set_aside_if_unusable()?;
 
         let mut lines = Vec::new();
-        push_line(&mut lines, &Header { format: FORMAT, node: Some(StoredName::of(&self.node)), dropped });
+        push_line(
+            &mut lines,
+            &Header { format: FORMAT, node: Some(StoredName::of(&self.node)), dropped, origin },
+        );
         push_entries(&mut lines, entries);
         self.rewritten = lines.len() as u64;
         self.journal.replace(&lines)
@@ -140,7 +150,9 @@ fn read(path: &Path, node: &Name, queues: &mut Queues) -> Result<(), Unusable> {
         log::info!(target: "agent", "{} is empty; the history begins again", path.display());
         return Ok(());
     };
-    *queues = Queues::with_dropped(decode_header(&first, node)?.dropped);
+    let header = decode_header(&first, node)?;
+    *queues = Queues::with_dropped(header.dropped);
+    queues.origin = header.origin;
 
     let mut number = 1;
     let mut damaged = None;

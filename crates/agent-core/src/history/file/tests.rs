@@ -31,11 +31,22 @@ fn format_1_is_read_whole_and_written_the_same() {
 
     let (mut file, entries) = open(&directory);
     assert_eq!(entries[5].subject.node.as_bytes(), b"b\xff");
-    file.rewrite(&entries, 7).expect("written");
+    file.rewrite(&entries, 7, 0).expect("written");
 
     let lines: Vec<_> = FORMAT_1.lines().collect();
     let written = fs::read_to_string(path).expect("text");
     assert_eq!(Vec::from_iter(written.lines()), [0, 1, 2, 3, 5, 7, 6].map(|number| lines[number]));
+}
+
+#[test]
+fn origin_is_stored_in_the_first_line() {
+    let directory = Directory::new();
+    directory.write(FILE_NAME, "{\"format\":1,\"node\":\"a\",\"dropped\":0,\"origin\":1795227110316000}\n");
+    let (mut file, queues) = HistoryFile::open(directory.path(), &"a".into());
+    assert_eq!(queues.origin, 1_795_227_110_316_000);
+
+    file.rewrite(&[], 0, 5).expect("written");
+    assert_eq!(HistoryFile::open(directory.path(), &"a".into()).1.origin, 5);
 }
 
 #[test]
@@ -44,7 +55,7 @@ fn entry_with_an_invalid_time_is_damage() {
     directory.write(FILE_NAME, &FORMAT_1.replacen(".000Z", "+0100", 1));
 
     let (mut file, entries) = open(&directory);
-    file.rewrite(&entries, 0).expect("written");
+    file.rewrite(&entries, 0, 0).expect("written");
     assert_eq!(entries.len(), ENTRIES - 1);
     assert_eq!(names(&directory), [FILE_NAME, "history.log.damaged-1"]);
 }
@@ -67,7 +78,7 @@ fn torn_line_editors_and_later_versions_are_no_damage() {
 
         let (mut file, entries) = open(&directory);
         assert_eq!(entries.len(), ENTRIES, "{text}");
-        file.rewrite(&entries, 0).expect("written");
+        file.rewrite(&entries, 0, 0).expect("written");
         assert_eq!(names(&directory), [FILE_NAME], "{text}");
     }
 }
@@ -89,7 +100,7 @@ fn unusable_file_is_kept_aside_by_the_first_write() {
         assert_eq!(entries.len(), intact, "{label}");
         assert_eq!(names(&directory), [FILE_NAME], "a start without the lock changes nothing");
 
-        file.rewrite(&entries, 0).expect("written");
+        file.rewrite(&entries, 0, 0).expect("written");
         let kept = directory.path().join(format!("{FILE_NAME}.{label}-1"));
         assert_eq!(fs::read_to_string(kept).expect(label), text);
         assert_eq!(open(&directory).1.len(), intact);
@@ -102,7 +113,7 @@ fn long_or_changed_file_takes_no_more_lines() {
     let (mut file, _) = open(&directory);
     assert!(!file.takes_lines());
 
-    file.rewrite(&[], 0).expect("written");
+    file.rewrite(&[], 0, 0).expect("written");
     let entries = vec![Entry::of_start(&"a".into()); 100];
     while file.takes_lines() {
         file.append(&entries).expect("written");
@@ -111,7 +122,7 @@ fn long_or_changed_file_takes_no_more_lines() {
     assert!((FULL_MIN..2 * FULL_MIN).contains(&length), "{length}");
     assert_eq!(open(&directory).1[0].change, Change::Joined);
 
-    file.rewrite(&[], 0).expect("written");
+    file.rewrite(&[], 0, 0).expect("written");
     directory.write(FILE_NAME, "");
     assert!(!file.takes_lines());
 }
@@ -120,7 +131,7 @@ fn long_or_changed_file_takes_no_more_lines() {
 fn failed_append_is_followed_by_a_rewrite() {
     let directory = Directory::new();
     let (mut file, _) = open(&directory);
-    file.rewrite(&[], 0).expect("written");
+    file.rewrite(&[], 0, 0).expect("written");
 
     fs::remove_file(file.journal.path()).expect("removed");
     assert!(file.append(&[]).is_err());
@@ -134,7 +145,7 @@ fn only_the_owner_can_read_the_file() {
 
     let directory = Directory::new();
     let (mut file, _) = open(&directory);
-    file.rewrite(&[], 0).expect("written");
+    file.rewrite(&[], 0, 0).expect("written");
     assert_eq!(fs::metadata(file.journal.path()).expect("it exists").permissions().mode() & 0o777, 0o600);
 }
 
@@ -147,6 +158,6 @@ fn actions_are_read_whole_and_an_update_replaces_its_entry() {
     let path = directory.write(FILE_NAME, content.as_str());
 
     let (mut file, entries) = open(&directory);
-    file.rewrite(&entries, 0).expect("written");
+    file.rewrite(&entries, 0, 0).expect("written");
     assert_eq!(fs::read_to_string(path).expect("text"), update(fixture));
 }

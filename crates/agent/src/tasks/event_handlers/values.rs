@@ -14,7 +14,7 @@ use serfdom::{Closed, Error, Failure, NodeState, Serf, SharedValue};
 use serfdom_agent_core::core::catalog::LiveCatalog;
 use serfdom_client::remote::values::Change;
 use serfdom_config::handlers::EventHandler;
-use serfdom_support::confirmation::Unconfirmed;
+use serfdom_support::confirmation::reason_to_wait;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
@@ -218,7 +218,7 @@ impl HandlerWatch {
                 return result;
             }
 
-            if let Some(wait) = Unconfirmed::of(&self.serf) {
+            if let Some(wait) = reason_to_wait(&self.serf) {
                 log::warn!(target: "agent", "script '{}' has not run: {wait}", self.handler.script);
                 pause = WARNING_INTERVAL;
             }

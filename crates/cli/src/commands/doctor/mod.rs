@@ -1,18 +1,19 @@
 //! `serf doctor`: finds faults of the network and the configuration, and prints their remedies.
 
-pub(super) mod health;
-pub(super) mod listed;
+pub(super) mod report;
 
 use std::io::ErrorKind;
 
-use serfdom::text::{logged_name, printable};
 use serfdom_agent::config::{HostNames, Kind, load};
 use serfdom_client::DialError;
-use serfdom_client::message::{DoctorResponse, Finding};
-use serfdom_client::remote::problems::{self, Problem};
+use serfdom_client::remote::problems::Problem;
+use serfdom_client::remote::{Refusal, health};
+use serfdom_discovery::problems::findings::is_about_health;
+use serfdom_discovery::problems::probes::Fault;
 
-use self::health::Health;
+use self::report::{Report, lines};
 use super::agent::{CONFIG_ENV, CONFIG_FLAGS, config_sources};
+use super::older::Picture;
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
@@ -68,8 +69,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
 /// After this time, the command reports that it is still at work.
 const NOTE_AFTER: Duration = Duration::from_secs(2);
-/// Maximum number of nodes that one line names.
-const NAMED_MAX: usize = 3;
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let address = match &flags.arguments[..] {
@@ -88,39 +87,44 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         sleep(NOTE_AFTER).await;
         note("waiting for probes that have no answer yet.");
     });
-    let mut report = examine(flags, &address).await?;
+    let (mut report, agent) = examine(flags, &address).await?;
 
     let shows_health = is_health_required || (out.is_terminal && !out.is_json && !bypasses_agent(flags));
-    let mut health = Health::default();
-    if shows_health {
-        match request_health(flags, &address).await {
-            Ok(found) => health = found,
+    let (mut listed, mut drains) = (Vec::new(), Vec::new());
+    if let Some(agent) = &agent {
+        let picture = in_time(Picture::request(agent)).await??;
+        // The probes of an older agent have all that it knows, apart from its health.
+        listed = picture.problems;
+        listed.retain(|it| (picture.is_from_agent || is_about_health(&it.code)) && concerns(it, &address));
+    }
+    if let Some(agent) = agent.as_ref().filter(|_| shows_health) {
+        match services::request("Error retrieving the checks", health::problems(agent)).await {
+            Ok(items) => drains.extend(report::drains(&items).filter(|it| concerns(it, &address))),
             // A finding about the agent explains it better.
             Err(failure) if is_health_required && report.findings.is_empty() => return Err(failure),
-            Err(Failure::Message(error)) => {
-                info::warn(&format!("checks and services were not examined. {error}"))
-            }
-            Err(failure) => return Err(failure),
+            Err(failure) => info::warn(&format!("checks and services were not examined. {failure}")),
         }
     }
 
-    let (of_health, others): (Vec<_>, Vec<_>) =
-        request_list(flags, &address, &report).await?.into_iter().partition(listed::is_about_health);
-    let warnings = listed::merge(&mut report, &others);
-    let has_health_fault = health.has_fault() || (shows_health && !of_health.is_empty());
-
-    // Released scripts rely on the exit code, whether or not they run on a terminal.
-    let is_healthy = report.findings.is_empty() && !(is_health_required && has_health_fault);
-    if shows_health {
-        listed::merge(&mut report, &of_health);
-    }
-    // They also count the findings, so warnings stay out of standard output.
+    let (of_health, others): (Vec<_>, Vec<_>) = listed.into_iter().partition(|it| is_about_health(&it.code));
+    let (errors, warnings): (Vec<_>, Vec<_>) = report.unexplained(others).partition(Problem::is_error);
+    report.findings.extend(errors);
+    // Released scripts count the findings, so warnings stay out of standard output.
     for line in lines(&warnings) {
         error_line(&format!("Warning: {line}"));
     }
-    let text = text(&report, &health.lines());
-    report.findings.extend(health.findings());
-    out.report(text, &document(&report, is_healthy));
+
+    // They also rely on the exit code, whether or not they run on a terminal.
+    let has_health_fault = shows_health && !of_health.is_empty();
+    let is_healthy = report.findings.is_empty() && !(is_health_required && has_health_fault);
+    if shows_health {
+        let unexplained = Vec::from_iter(report.unexplained(of_health));
+        report.findings.extend(unexplained.into_iter().chain(drains));
+    }
+
+    let mut text = lines(&report.findings);
+    text.push(report.summary(text.len()));
+    out.report(text.join("\n"), &report.document(is_healthy));
 
     if is_healthy && has_health_fault {
         note("checks and services change the exit code only with -health.");
@@ -130,27 +134,12 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     exit_code(is_healthy)
 }
 
-/// The problems of all members, or of the one with this name or address. Empty without an agent that answers.
-async fn request_list(flags: &Flags, member: &str, report: &DoctorResponse) -> Result<Vec<Problem>> {
-    let agent_address = connect::agent_address(flags);
-    let is_agent_down =
-        report.examined == 0 && report.findings.iter().any(|it| it.address == agent_address.as_str());
-    if bypasses_agent(flags) || is_agent_down {
-        return Ok(Vec::new());
-    }
-
-    let agent = connect_to_read(flags).await?;
-    let mut list =
-        services::request("Error retrieving the problems", problems::list(&agent)).await?.unwrap_or_default();
-    list.retain(|problem| member.is_empty() || problem.node == member || problem.address == member);
-    Ok(list)
-}
-
-async fn request_health(flags: &Flags, address: &str) -> Result<Health> {
-    let agent = timeout(CONNECT_TIMEOUT, connect_to_read(flags))
-        .await
-        .map_err(failed("Error connecting to Serf agent"))??;
-    services::request("Error retrieving the checks", Health::request(&agent, address)).await
+/// Whether a problem is one of the member with this name or address. An empty `target` stands for all.
+fn concerns(problem: &Problem, target: &str) -> bool {
+    let host = problem.address.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
+    // A host can have several members, so it only selects what leaves the usual exit code alone.
+    ["", &problem.node, &problem.address].contains(&target)
+        || (host == Some(target) && (is_about_health(&problem.code) || !problem.is_error()))
 }
 
 /// The container image sets SERF_CONFIG_ENV for its agent, so only the flag itself bypasses the agent.
@@ -158,139 +147,61 @@ pub(super) fn bypasses_agent(flags: &Flags) -> bool {
     !config_sources(flags).files.is_empty() || flags.given("config-env") == Some(true.into())
 }
 
-async fn examine(flags: &Flags, address: &str) -> Result<DoctorResponse> {
+/// Also returns the agent, if it has answered.
+async fn examine(flags: &Flags, address: &str) -> Result<(Report, Option<Client>)> {
     if bypasses_agent(flags) {
         let loaded = load(&config_sources(flags), HostNames::Resolve);
         // Probes need no listener, snapshot or data directory, which this user may not be allowed to create.
         let matters = |kind, key: &str| kind < Kind::Listen && !matches!(key, "snapshot_path" | "data_dir");
         return match loaded.diagnostics.iter().find(|it| it.is_error() && matters(it.kind, &it.key)) {
             Some(error) => Err(failed("Error in the configuration")(error)),
-            None => Ok(serfdom_agent::doctor::examine_without_agent(&loaded.config, address).await),
+            None => {
+                Ok((serfdom_agent::doctor::examine_without_agent(&loaded.config, address).await.into(), None))
+            }
         };
     }
-    examine_with_agent(flags, address).await
-}
 
-/// An agent that does not respond is a finding.
-pub(super) async fn examine_with_agent(flags: &Flags, address: &str) -> Result<DoctorResponse> {
-    let fault = |code: &str, problem: &str, remedy: &str| {
-        let [code, address, problem, remedy] =
-            [code, &connect::agent_address(flags), problem, remedy].map(Text::from);
-        let findings = vec![Finding { code, node: "".into(), address, problem, remedy }];
-        Ok(DoctorResponse { findings, ..DoctorResponse::default() })
-    };
-    let Ok(connected) = timeout(CONNECT_TIMEOUT, connect::dial_to_read(flags)).await else {
-        let remedy = "Check the load of its machine, and that -rpc-addr is its address for commands.";
-        return fault("overloaded", "The agent does not answer commands.", remedy);
-    };
-    let agent = match connected? {
-        Ok(agent) => agent,
-        Err(Error::Dial(DialError::Unix { source, .. })) if source.kind() == ErrorKind::PermissionDenied => {
-            let remedy = "Run the command as root or as the agent's user, or set -rpc-addr.";
-            return fault("no-agent", "You do not have permission to use the agent's socket.", remedy);
-        }
-        Err(Error::Dial(error)) => {
-            let remedy = "Start the agent, set -rpc-addr, or probe without an agent by passing -config-dir.";
-            return fault("no-agent", &format!("The agent cannot be reached: {error}."), remedy);
-        }
-        Err(error @ Error::Agent(_)) => return Err(failed("Error connecting to Serf agent")(error)),
-        Err(_) => {
-            let remedy = "Set -rpc-addr to the port for commands, 7373 by default, not to the gossip port.";
-            return fault("wrong-port", "This port does not accept commands.", remedy);
-        }
-    };
-    match timeout(REPORT_TIMEOUT, agent.doctor(address)).await {
-        Ok(Err(Error::Agent(text))) if text == "Unsupported command" => {
-            Err("Error: this agent cannot send the probes; pass its configuration with -config-dir".into())
-        }
-        Ok(report) => report.map_err(failed("Error querying agent")),
-        Err(_) => fault("overloaded", "The agent has sent no report.", "Check the load of its machine."),
-    }
-}
-
-/// One line for each fault. Nodes with the same fault share a line.
-pub(super) fn lines(findings: &[Finding]) -> Vec<String> {
-    let mut groups: Vec<(&Finding, Vec<String>)> = Vec::new();
-    for finding in findings {
-        let node = match finding.node.as_bytes() {
-            b"" => finding.address.to_string(),
-            name if finding.address.is_empty() => logged_name(name),
-            name => format!("{} ({})", logged_name(name), finding.address),
-        };
-        match groups
-            .iter_mut()
-            .find(|(first, _)| (&first.problem, &first.remedy) == (&finding.problem, &finding.remedy))
+    let fault = match timeout(CONNECT_TIMEOUT, connect::dial_to_read(flags)).await.ok().transpose()? {
+        Some(Ok(agent)) => match probe(&agent, address).await {
+            Ok(Some(report)) => return Ok((report, Some(agent))),
+            Ok(None) => Fault::NoReport,
+            Err(error) if Refusal::of_error(&error) == Some(Refusal::TooOld) => {
+                return Err(
+                    "Error: this agent cannot send the probes; pass its configuration with -config-dir"
+                        .into(),
+                );
+            }
+            Err(error) => return Err(failed("Error querying agent")(error)),
+        },
+        Some(Err(Error::Dial(DialError::Unix { source, .. })))
+            if source.kind() == ErrorKind::PermissionDenied =>
         {
-            Some((_, nodes)) => nodes.push(node),
-            None => groups.push((finding, vec![node])),
+            Fault::SocketDenied
         }
-    }
-
-    let line = |(Finding { code, problem, remedy, .. }, nodes): &(&Finding, Vec<String>)| {
-        printable(&format!("{code}: {}: {problem} {remedy}", first_of(nodes, NAMED_MAX)))
+        Some(Err(Error::Dial(error))) => Fault::NoAgent { error: error.to_string() },
+        Some(Err(error @ Error::Agent(_))) => return Err(failed("Error connecting to Serf agent")(error)),
+        Some(Err(_)) => Fault::NoCommands,
+        None => Fault::AgentSilent,
     };
-    groups.iter().map(line).collect()
+    Ok((Report::of_agent(&fault, flags), None))
 }
 
-/// The lines of the findings, and a summary.
-pub(super) fn text(report: &DoctorResponse, health_lines: &[String]) -> String {
-    let groups = lines(&report.findings);
-    let mut text = String::new();
-    for line in &groups {
-        text.extend([line, "\n"]);
-    }
-    for line in health_lines {
-        text += &(printable(line) + "\n");
-    }
-
-    let count = groups.len() + health_lines.len();
-    let found = if count == 0 { "Nothing to report" } else { &counted(count as u64, "finding") };
-    let peers = match (report.examined, report.skipped) {
-        (0, _) if groups.is_empty() => "There are no members or join addresses; run `serf doctor ADDRESS`",
-        (examined, 0) => &format!("Examined {}", counted(examined, "peer")),
-        (examined, skipped) => &format!("Examined {examined} peers, and skipped {skipped}"),
-    };
-    format!("{text}{found}. {peers}.")
-}
-
-pub(super) fn document(
-    DoctorResponse { examined, skipped, findings }: &DoctorResponse,
-    is_healthy: bool,
-) -> Value {
-    let finding = |it: &Finding| {
-        let texts = [&it.code, &it.node, &it.address, &it.problem, &it.remedy].map(Text::to_string);
-        ["code", "node", "address", "problem", "remedy"].into_iter().zip(texts).collect::<Value>()
-    };
-    let findings: Vec<_> = findings.iter().map(finding).collect();
-    json!({"healthy": is_healthy, "examined": examined, "skipped": skipped, "findings": findings})
+/// `None` if the agent sends no report in time.
+pub(super) async fn probe(agent: &Client, address: &str) -> Result<Option<Report>, Error> {
+    Ok(timeout(REPORT_TIMEOUT, agent.doctor(address)).await.ok().transpose()?.map(Report::from))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn report(nodes: &[&str]) -> DoctorResponse {
-        let finding = |node: &&str| Finding {
-            code: "udp-blocked".into(),
-            node: (*node).into(),
-            address: "10.0.0.2:7946".into(),
-            problem: "It answers TCP, but not UDP.".into(),
-            remedy: "Allow UDP to and from this port in all firewalls on the way.".into(),
-        };
-        DoctorResponse { examined: 2, findings: nodes.iter().map(finding).collect(), skipped: 0 }
-    }
-
     #[test]
-    fn document_matches_the_example() {
-        assert_eq!(document(&report(&["n2"]), false), testing::example(&COMMAND));
-    }
+    fn member_is_selected_by_name_address_or_host() {
+        let mut problem = Problem::new("check-failing", String::new(), String::new());
+        (problem.node, problem.address) = ("n1".into(), "[::1]:7946".into());
 
-    #[test]
-    fn nodes_with_the_same_fault_share_one_printable_line() {
-        let text = text(&report(&["a\n\x1b", "b", "", "d", "e"]), &[]);
-        let (line, summary) = text.split_once('\n').expect("two lines");
-        assert!(line.contains(", b (10.0.0.2:7946), 10.0.0.2:7946 and 2 more: It answers"), "{line}");
-        assert!(!line.contains(char::is_control));
-        assert_eq!(summary, "1 finding. Examined 2 peers.");
+        let selected =
+            ["", "n1", "[::1]:7946", "::1", "n2", "[::1]:1"].map(|target| concerns(&problem, target));
+        assert_eq!(selected, [true, true, true, true, false, false]);
     }
 }

@@ -4,7 +4,7 @@ mod targets;
 
 use serfdom_client::remote::maintenance::{REASON_MAX, drain, undrain};
 use serfdom_client::remote::members::DRAINED_TAG;
-use serfdom_client::remote::services::{Selection, instances, set_drained};
+use serfdom_client::remote::services::{InstanceDocument, Selection, instances, set_drained};
 use serfdom_client::remote::wire::DRAIN_TIMEOUT;
 
 use self::targets::{Plan, Target, local_name_and_instances};
@@ -74,8 +74,14 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let plan = Plan::request(&agent, &selector, flags).await?;
     let is_list = selector.may_select_several() || flags.is_on("all-instances") || plan.targets.len() > 1;
     let is_dry_run = flags.is_on("dry-run");
-    if drained && out.is_terminal && selector.may_select_several() && !flags.is_on("allow-outage") {
-        require_other_instances(&agent, &plan.targets, out).await?;
+    if drained
+        && out.is_terminal
+        && selector.may_select_several()
+        && !flags.is_on("allow-outage")
+        && let Some(name) = emptied_by(&agent, &Vec::from_iter(&plan.targets), false).await.first()
+    {
+        let doubt = format!("this would leave the service '{name}' without an available instance");
+        stop_or_warn(&doubt, "Select fewer members, or add -allow-outage.", out)?;
     }
     let skipped = if is_dry_run {
         Preview::of_cluster(&agent, &BTreeSet::new()).await?.skipped
@@ -107,9 +113,8 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
     plan.warn_of_namesakes(drained, flags);
 
-    // The drain has succeeded, also if the agent cannot list services.
     if drained && (out.is_terminal || is_list || is_dry_run) {
-        for name in unavailable_services(&agent, &changed).await.unwrap_or_default() {
+        for name in emptied_by(&agent, &changed, true).await {
             info::warn(&format!("the service '{name}' has no other available instance"));
         }
     }
@@ -140,30 +145,15 @@ fn wants_drain(flags: &Flags) -> Result<bool> {
     Err(Failure::Usage(message))
 }
 
-async fn require_other_instances(agent: &Client, targets: &[Target], out: &Output) -> Result {
-    // An agent without services can still drain.
-    let (local, all) = local_name_and_instances(agent).await.unwrap_or_default();
-    let emptied = emptied_services(&all, |instance| targets.iter().any(|it| it.covers(instance, &local)));
-    let Some(name) = emptied.first() else { return Ok(()) };
-
-    let doubt = format!("this would leave the service '{name}' without an available instance");
-    stop_or_warn(&doubt, "Select fewer members, or add -allow-outage.", out)
-}
-
-/// The services of the drained instances that have no other available one. The agent need not list the drain yet.
-async fn unavailable_services(agent: &Client, targets: &[&Target]) -> Result<Vec<String>> {
-    let (local, all) = local_name_and_instances(agent).await?;
-    let (drained, others): (Vec<_>, Vec<_>) =
-        all.iter().partition(|instance| targets.iter().any(|target| target.covers(instance, &local)));
-
-    let mut names = Vec::new();
-    for name in drained.iter().map(|instance| &instance.name) {
-        let has_other = others.iter().any(|other| other.available && other.name.eq_ignore_ascii_case(name));
-        if !has_other && !names.contains(name) {
-            names.push(name.clone());
-        }
+/// The services that these drains leave without an available instance. An agent without services can still drain.
+async fn emptied_by(agent: &Client, targets: &[&Target], is_done: bool) -> Vec<String> {
+    let (local, mut all) = local_name_and_instances(agent).await.unwrap_or_default();
+    let is_taken = |instance: &InstanceDocument| targets.iter().any(|target| target.covers(instance, &local));
+    // The agent may or may not list a drain that has just begun.
+    for instance in all.iter_mut().filter(|instance| is_done && is_taken(instance)) {
+        instance.available = true;
     }
-    Ok(names)
+    emptied_services(&all, is_taken)
 }
 
 /// Starts or ends one drain, and returns the warnings.

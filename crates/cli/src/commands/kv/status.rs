@@ -1,37 +1,37 @@
 //! `serf kv status`, and the verbs that end its troubles: `accept`, `merge`, `discard` and `forget`.
 
 use serde_json::json;
+use serfdom::proto::serf::Certainty;
 use serfdom::proto::serf::state::{DELETION_BYTES_MAX, DELETIONS_MAX, SHARED_BYTES_MAX, SHARED_KEYS_MAX};
 use serfdom_client::Client;
-use serfdom_client::remote;
-use serfdom_client::remote::values::{self, Status, describe_wait};
-use serfdom_client::remote::wire::name;
+use serfdom_client::remote::send;
+use serfdom_client::remote::values::{self, ForceDiscard, Status};
 
 use super::bulk::with_progress;
 use super::{call_failed, optional_argument, wrong_arguments};
-use crate::commands::{Result, absent_members, connect, connect_to_read, counted, first_of, info};
+use crate::commands::older::Picture;
+use crate::commands::{Result, absent_members, connect, connect_to_read, first_of, info};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control};
 
 /// A problem names this many members, and counts the others.
 const NAMED_MAX: usize = 5;
-/// A quota is a problem from this percentage on.
-const FULL_PERCENT: usize = 80;
 
 pub(super) async fn status(flags: &Flags, out: &mut Output) -> Result {
     reject_arguments(flags)?;
     let agent = connect_to_read(flags).await?;
-    let Some(status) = values::status(&agent).await.map_err(call_failed)? else {
+    let picture = Picture::request(&agent).await?;
+    let Some(status) = &picture.values else {
         return Err("Error: this agent does not report the status of its values; upgrade it".into());
     };
-    let problems = problems(&status);
+    let problems = problems(&picture);
 
-    let mut lines = facts(&status);
+    let mut lines = facts(status);
     lines.push(String::new());
     if problems.is_empty() {
         lines.push("No problems.".to_owned());
     }
-    lines.extend(problems.iter().map(|problem| format!("Problem: {problem}.")));
+    lines.extend(problems.iter().map(|problem| format!("Problem: {problem}")));
     let lines: Vec<_> = lines.iter().map(escape_control).collect();
 
     let mut document = json!(status);
@@ -66,8 +66,14 @@ pub(super) async fn merge(flags: &Flags, out: &mut Output) -> Result {
 
 pub(super) async fn discard(flags: &Flags, out: &mut Output) -> Result {
     let agent = connect_without_arguments(flags).await?;
-    let call = if flags.is_on("force") { name::VALUES_FORCE_DISCARD } else { name::VALUES_DISCARD };
-    with_progress("Discarding", remote::call::<()>(&agent, call, &())).await.map_err(call_failed)?;
+    let call = async {
+        if flags.is_on("force") {
+            send::<ForceDiscard>(&agent, &()).await
+        } else {
+            values::discard(&agent).await
+        }
+    };
+    with_progress("Discarding", call).await.map_err(call_failed)?;
 
     let text = "The cluster of this agent now takes the values of the other one; `serf kv status` names the file with \
         its former values";
@@ -94,11 +100,11 @@ fn reject_arguments(flags: &Flags) -> Result {
 }
 
 pub(in crate::commands) fn state(status: &Status) -> &'static str {
-    match (status.confirmed, status.readable) {
-        (true, _) => "confirmed",
-        (false, true) if status.possibly_stale => "possibly stale",
-        (false, true) => "from disk",
-        (false, false) => "behind",
+    match status.certainty() {
+        Certainty::Confirmed => "confirmed",
+        Certainty::PossiblyStale => "possibly stale",
+        Certainty::FromDisk => "from disk",
+        _ => "behind",
     }
 }
 
@@ -118,93 +124,9 @@ fn facts(status: &Status) -> Vec<String> {
     ]
 }
 
-const ADOPT: &str = "A stolen machine may have written them. List them with `serf trust adopt NODE -dry-run` on an admin, \
-    write or delete each key that you don't trust, and repeat the command without -dry-run";
-
-/// Each trouble with its way out. The texts are not escaped.
-pub(in crate::commands) fn problems(status: &Status) -> Vec<String> {
-    let mut problems = Vec::new();
-
-    if status.possibly_stale {
-        let awaited = match status.awaited.is_empty() {
-            true => "most of its cluster".to_owned(),
-            false => status.awaited.join(", "),
-        };
-        problems.push(format!(
-            "the values are possibly stale, because the agent has not heard from {awaited}. This ends when most \
-             members are back, or after reconnect_timeout. If they are gone for good, run `serf kv accept` once, or \
-             `serf force-leave NAME` for each member"
-        ));
-    } else if !status.confirmed {
-        let effect = if status.readable { "may be outdated" } else { "fail" };
-        problems.push(format!(
-            "reads {effect} until the agent has caught up: {}",
-            describe_wait(&status.awaited)
-        ));
-    }
-    if let Some(seconds) = status.lag_seconds {
-        problems.push(format!(
-            "the agent has been out of sync with its peers for {seconds} s and cannot catch up. Allow TCP \
-             and UDP between the gossip ports; `serf doctor` tests them"
-        ));
-    }
-    if !status.foreign.is_empty() {
-        let ages = status.began.as_ref().zip(status.foreign_began.as_ref());
-        let ages =
-            ages.map(|(own, other)| format!(" This agent's values go back to {own}, and theirs to {other}."));
-        problems.push(format!(
-            "no values are exchanged with the members of another cluster: {}.{} Run `serf kv merge` to keep the values \
-             of both. To drop those of one side instead, compare `serf kv list` on both, and run `serf kv discard` on \
-             the side that you don't need",
-            first_of(&status.foreign, NAMED_MAX),
-ages.unwrap_or_default()
-        ));
-    }
-
-    let is_nearly_full = |used: usize, limit: usize| used >= limit / 100 * FULL_PERCENT;
-    if is_nearly_full(status.keys, SHARED_KEYS_MAX) || is_nearly_full(status.bytes, SHARED_BYTES_MAX) {
-        problems.push(format!(
-            "the values take at least {FULL_PERCENT} % of a quota, and writes beyond it fail. Delete or shorten values"
-        ));
-    }
-    if let Some(obstacle) = &status.obstacle {
-        problems.push(format!(
-            "tombstones of deleted keys fill more than half of their space, and new keys are rejected when \
-             it is full. They are kept because {obstacle}. Repair or upgrade such members, or remove them \
-             with `serf force-leave -prune NAME`. `serf kv forget` needs no majority, but a part of the \
-             cluster that is cut off may then drop some writes, which it saves to a file"
-        ));
-    }
-
-    for (member, seconds) in &status.wrong_clocks {
-        let direction = if *seconds < 0 { "behind" } else { "ahead of" };
-        problems.push(format!(
-            "the clock of {member} is {} s {direction} the cluster's. Correct the side that is wrong, for example with NTP",
-            seconds.unsigned_abs()
-        ));
-    }
-    if status.retained > 0 {
-        problems.push(format!(
-            "the agent retains {} from a writer that has lost its right, so new members do not receive them. {ADOPT}",
-            counted(status.retained as u64, "value")
-        ));
-    }
-    if !status.retained_elsewhere.is_empty() {
-        problems.push(format!(
-            "the agent's copy may be incomplete, because these members retain values that it cannot verify: {}. {ADOPT}",
-            first_of(&status.retained_elsewhere, NAMED_MAX)
-        ));
-    }
-    if status.dropped > 0 {
-        problems.push(format!(
-            "the agent has dropped {} that the cluster does not have. If it has a data directory, they are in \
-             dropped-values-N.json there. Some may have been deleted on purpose, so write only the ones you need",
-            counted(status.dropped, "value")
-        ));
-    }
-
-    problems.extend(status.data_dir_problems.iter().cloned());
-    problems
+/// Each problem with its way out. The texts are not escaped.
+pub(in crate::commands) fn problems(picture: &Picture) -> Vec<String> {
+    picture.of_values().map(|it| format!("{}: {}: {} {}", it.code, it.node, it.problem, it.remedy)).collect()
 }
 
 #[cfg(test)]
@@ -219,32 +141,5 @@ mod tests {
 
         status.possibly_stale = true;
         assert_eq!(state(&status), "possibly stale");
-    }
-
-    #[test]
-    fn each_trouble_names_its_way_out() {
-        let mut status = Status::default();
-        status.awaited = vec!["db".into()];
-        status.lag_seconds = Some(7);
-        status.foreign = vec!["staging".into()];
-        status.keys = SHARED_KEYS_MAX;
-        status.obstacle = Some("a member is silent".into());
-        status.wrong_clocks.insert("web".into(), -60);
-        status.dropped = 1;
-
-        let remedies = [
-            "kv accept",
-            "serf doctor",
-            "kv merge",
-            "Delete",
-            "kv forget",
-            "60 s behind",
-            "only the ones you need",
-        ];
-        let problems = problems(&status);
-        assert_eq!(problems.len(), remedies.len());
-        for (problem, remedy) in problems.iter().zip(remedies) {
-            assert!(problem.contains(remedy), "{problem}");
-        }
     }
 }

@@ -15,17 +15,17 @@ use crate::output::Output;
 
 /// The members to print.
 #[derive(Default, PartialEq)]
-pub(super) struct Listing {
+pub(in crate::commands) struct Listing {
     /// Sorted by name.
-    pub(super) members: Vec<Member>,
+    pub(in crate::commands) members: Vec<Member>,
     /// By name. Only a table on a terminal has them, and only for members that are unreachable or not alive.
     pub(super) conditions: VecMap<Text, Condition>,
     /// The failing checks and the drains of live members, by name. Only a table on a terminal has them.
-    pub(super) items: VecMap<Text, Vec<HealthItem>>,
+    pub(in crate::commands) items: VecMap<Text, Vec<HealthItem>>,
     /// The versions of Serfdom, by name. Only `-detailed` has them.
     pub(super) versions: BTreeMap<String, String>,
-    /// Whether the agent is HashiCorp's or Serfdom 0.1.0 (`48e933f`), which has only the tags.
-    pub(super) is_from_tags: bool,
+    /// Whether the agent has only the tags, as HashiCorp's does.
+    pub(in crate::commands) is_from_tags: bool,
 }
 
 impl Listing {
@@ -49,7 +49,7 @@ impl Listing {
         Ok(listing)
     }
 
-    pub(super) async fn with_problems(
+    pub(in crate::commands) async fn with_problems(
         agent: &Client,
         filter: &MembersFilteredRequest,
     ) -> Result<Self, Error> {
@@ -128,7 +128,7 @@ impl Listing {
         self.members = members;
     }
 
-    pub(super) fn states(&self) -> impl Iterator<Item = State<'_>> {
+    pub(in crate::commands) fn states(&self) -> impl Iterator<Item = State<'_>> {
         self.members.iter().map(|member| self.state(member))
     }
 

@@ -1,7 +1,7 @@
 //! `serf members`: lists the members of the cluster.
 
 mod filter;
-mod listing;
+pub(super) mod listing;
 mod state;
 pub(super) mod summary;
 mod watch;

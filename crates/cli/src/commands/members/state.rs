@@ -47,7 +47,7 @@ impl fmt::Display for Problem {
 }
 
 /// A member with all that is wrong with it.
-pub(super) struct State<'a> {
+pub(in crate::commands) struct State<'a> {
     pub(super) member: &'a Member,
     pub(super) condition: Option<&'a Condition>,
     /// The failing checks and the drains.
@@ -72,7 +72,7 @@ impl State<'_> {
     }
 
     /// The word in the column of the status.
-    pub(super) fn word(&self) -> String {
+    pub(in crate::commands) fn word(&self) -> String {
         self.problem().map_or_else(|| self.member.status.to_string(), |problem| problem.to_string())
     }
 

@@ -1,9 +1,7 @@
 //! The lines below the table on a terminal: the number of members in each state, and the commands to run next.
 
 use serfdom_agent::command_line::{VecMap, shell_argument};
-use serfdom_client::message::MembersFilteredRequest;
 use serfdom_client::remote::health::HealthStatus::{self, Drained, Failed, Failing, Passing, Unreachable};
-use serfdom_client::{Client, Error};
 
 use super::listing::Listing;
 use super::state::State;
@@ -13,29 +11,7 @@ use crate::output::escape_control;
 /// From this number of members on, the rows with a problem may have left the screen.
 const LONG_LIST: usize = 20;
 
-/// All members, for `serf status`.
-pub(in crate::commands) struct Summary {
-    pub(in crate::commands) counts: String,
-    /// The state of each member.
-    pub(in crate::commands) states: Vec<String>,
-    /// The names of the failed and the unreachable members.
-    pub(in crate::commands) down: Vec<String>,
-}
-
-impl Summary {
-    pub(in crate::commands) async fn request(agent: &Client, colours: bool) -> Result<Self, Error> {
-        let listing = Listing::with_problems(agent, &MembersFilteredRequest::default()).await?;
-        let down = listing.states().filter(|state| matches!(state.health(), Some(Failed | Unreachable)));
-
-        Ok(Self {
-            counts: counts(&listing, colours),
-            states: listing.states().map(|state| state.word()).collect(),
-            down: down.map(|state| state.member.name.to_string()).collect(),
-        })
-    }
-}
-
-pub(super) fn counts(listing: &Listing, colours: bool) -> String {
+pub(in crate::commands) fn counts(listing: &Listing, colours: bool) -> String {
     let mut states = VecMap::new();
     for state in listing.states() {
         let (_, count) =

@@ -4,6 +4,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serfdom_client::QueryResponses;
+use serfdom_client::remote::Refusal;
 
 use super::*;
 
@@ -81,9 +82,7 @@ pub(super) async fn dispatch(
                 reached += part.len();
             }
             // The agent has a lower limit, or a long name.
-            Err(Error::Agent(text))
-                if part.len() > 1 && text.as_bytes().starts_with(b"query exceeds limit") =>
-            {
+            Err(error) if part.len() > 1 && Refusal::of_error(&error) == Some(Refusal::TooLong) => {
                 let (first, second) = part.split_at(part.len() / 2);
                 unsent.push_front(second);
                 unsent.push_front(first);

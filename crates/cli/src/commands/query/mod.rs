@@ -120,6 +120,13 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let agent = connect(flags).await?;
     doubts::check_payload(&agent, flags, out).await?;
 
+    if flags.is_on("dry-run") {
+        // A long list of names is sent in parts, unless the query is a plain one.
+        let is_split = batch_size.is_some() || selector.has_conditions();
+        let planned =
+            QueryRequest { filter_nodes: query.filter_nodes.clone().filter(|_| !is_split), ..query.clone() };
+        older::check_message(&agent, &planned, true).await.map_err(failed("Error sending query"))?;
+    }
     if batch_size.is_none() && flags.is_on("dry-run") {
         selector.validate(&agent).await?;
         let names = live_names(&agent, &query, &selector).await?.iter().map(Text::to_string).collect();

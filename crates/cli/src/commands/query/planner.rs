@@ -10,7 +10,7 @@ use serfdom_client::remote::queries::{self, Availability, MemberError, MemberRes
 use serfdom_client::remote::services::{InstanceDocument, Selection, instances};
 
 use super::capacity::{Capacity, Group, Outage, Rank};
-use super::recovery::{Listing, request_listing};
+use super::recovery::Listing;
 use super::wait::Obstacle;
 use super::*;
 
@@ -105,7 +105,7 @@ impl Planner<'_> {
             .members(&agent, member_filter(self.query, "alive"))
             .await
             .map_err(no_member_list)?;
-        let listing = request_listing(&agent, &self.selected).await.map_err(Obstacle::AgentNotReached)?;
+        let listing = older::availability(&agent, &self.selected).await.map_err(Obstacle::AgentNotReached)?;
         let all_members = agent.members().await.map_err(Obstacle::AgentNotReached)?;
 
         let mut capacity = Capacity::new(&listing, &all_instances);

@@ -142,7 +142,7 @@ impl<'a> Recovery<'a> {
     /// The availability of each of these members, as the agent lists it.
     async fn listing(&self, names: &BTreeSet<String>) -> Result<Listing, Obstacle> {
         let mut agent = self.agent.lock().await;
-        let listing = request_listing(&agent, names).await;
+        let listing = older::availability(&agent, names).await;
         self.reconnect_after_error(&mut agent, listing).await
     }
 
@@ -169,22 +169,4 @@ impl<'a> Recovery<'a> {
         }
         result.map_err(Obstacle::AgentNotReached)
     }
-}
-
-/// The availability of each of these members, also of those that the agent does not list.
-pub(super) async fn request_listing(agent: &Client, names: &BTreeSet<String>) -> Result<Listing, Error> {
-    let listed: Listing = match queries::availability(agent, names).await {
-        Ok(listed) => listed,
-        // HashiCorp's agent and Serfdom 0.1.0 (`48e933f`) have only tags.
-        Err(_) => {
-            let members = agent.members().await?;
-            members
-                .iter()
-                .map(|member| (member.name.to_string(), Availability::of_member(member)))
-                .collect_tree()
-        }
-    };
-
-    let availability = |name: &String| listed.get(name).cloned().unwrap_or_else(Availability::absent);
-    Ok(names.iter().map(|name| (name.clone(), availability(name))).collect_tree())
 }

@@ -1,7 +1,5 @@
 //! The output of `-results` and `-at-a-time`: one record for each node.
 
-use std::io::{self, IsTerminal};
-
 use serfdom_client::remote::queries::{HandlerResult, HandlerStatus};
 
 use super::*;
@@ -178,13 +176,6 @@ impl Report {
             text += &format!("\n    | {}", columns.join("\t"));
         }
         text
-    }
-}
-
-/// Prints what the command waits for, if standard error is a terminal.
-pub(super) fn progress(text: &str) {
-    if io::stderr().is_terminal() {
-        error_line(&escape_control(text));
     }
 }
 

@@ -11,10 +11,11 @@ use super::execution::{Addressing, Execution};
 use super::planner::{Batch, Plan, Planner};
 use super::reboot::Reboot;
 use super::recovery::{Listing, OutOfService, Recovery};
-use super::report::{Detail, Outcome, Report, Status, progress};
+use super::report::{Detail, Outcome, Report, Status};
 use super::targets::NOT_SENT;
 use super::wait::{Obstacle, retry};
 use super::*;
+use crate::output::progress;
 
 /// Maximum size of a batch. An agent accepts this many pending queries from one client.
 const BATCH_MAX: usize = 256;

@@ -4,8 +4,8 @@ use serfdom_client::remote::CallError;
 use serfdom_client::remote::queries::{MemberError, Problem};
 
 use super::capacity::Outage;
-use super::report::progress;
 use super::*;
+use crate::output::progress;
 
 /// Time between two requests to the agent.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -21,7 +21,8 @@ pub(crate) const COMMAND: Command = Command {
         you stop the command.\n\
         The file is only replaced when its content has changed, -needs is met and -check accepts it. The \
         replacement is atomic where possible. While the agent cannot be reached, the file is left alone.\n\
-        Send SIGHUP to reload the template. Failed updates show up in `serf doctor`, unless you use -once.",
+        Send SIGHUP to reload the template. Failed updates show up in `serf status`, and so does the \
+        death of this command, unless you use -once.",
     #[rustfmt::skip]
     flags: &[
         Flag::text("to", "PATH").help("Write the result to this file."),
@@ -80,10 +81,16 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let code = u8::from(flags.is_on("once"));
     let mut terminate = listen_for(SignalKind::Terminate).map_err(failed("Error waiting for signals"))?;
     // A dropped update kills its command and removes its new file.
-    tokio::select! {
+    let result = tokio::select! {
         result = interruptible(write([template], &agent, flags, out), Failure::Exit(code)) => result,
         _ = terminate.recv() => Err(Failure::Exit(code)),
+    };
+
+    // The agent warns of a renderer that has died, but this one was stopped on purpose.
+    if matches!(result, Err(Failure::Exit(0))) {
+        TemplateReporter::new(&flags.text("to")).send(&agent.client()).await;
     }
+    result
 }
 
 async fn start(flags: &Flags, prints: bool) -> Result<(Template, RemoteAgent)> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serfdom_agent::catalog::{Catalog, Outages, RoundTrips};
 use serfdom_agent::command_line::{Subscriber, silence};
-use serfdom_agent::remote::{CallError, StateReader};
+use serfdom_agent::remote::StateReader;
 use serfdom_agent::templates::{Cluster, SharedState, Snapshot, Template};
 use tokio::sync::watch;
 
@@ -72,7 +72,7 @@ impl Connection {
             Ok((catalog, members, snapshot)) => {
                 Ok(Some(Data { catalog: Arc::new(catalog), members, source: Source::Subscription(snapshot) }))
             }
-            Err(error) if matches!(error, CallError::Unsupported) || error.is_unknown_call() => Ok(None),
+            Err(error) if error.is_too_old() => Ok(None),
             Err(error) => Err(failed("Error retrieving members")(error)),
         }
     }

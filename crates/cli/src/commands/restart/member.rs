@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serfdom_client::Client;
+use serfdom_client::remote::Refusal;
 use serfdom_client::remote::maintenance::{AgentStatus, ErrorKind, MaintenanceError, restart, status};
 use serfdom_client::remote::wire::{RESTART_TIMEOUT, STATUS_TIMEOUT};
 use tokio::time::{Instant, sleep, timeout};
@@ -16,8 +17,7 @@ use crate::output::progress;
 /// `systemctl restart` sends SIGALRM, which such an agent does not handle.
 pub(super) const OLD_AGENT_REMEDY: &str =
     "stop and start it once, as in `systemctl stop serf` and then `systemctl start serf`";
-/// How an agent rejects a token. The command's token was valid before the restart.
-const TOKEN_ERRORS: [&str; 2] = ["Authentication required", "Invalid authentication token"];
+/// The command's token was valid before the restart.
 const TOKEN_CHANGED: &str = "the new agent runs, but its 'rpc_auth' has changed, so this command cannot see whether it is \
     ready; run `serf status` with the token that is valid now";
 /// Time between two requests for the status.
@@ -122,7 +122,7 @@ impl<'a> Restart<'a> {
     async fn poll(&mut self, before: &AgentStatus) -> Option<Outcome> {
         let now = match self.request_status().await {
             Ok(status) => status,
-            Err(error) if TOKEN_ERRORS.iter().any(|text| error.message.ends_with(text)) => {
+            Err(error) if Refusal::of(&error.message) == Some(Refusal::BadToken) => {
                 return Some(Outcome::Failed(TOKEN_CHANGED.to_owned()));
             }
             Err(error) => {

@@ -1,9 +1,11 @@
 //! Prints the changes of instances.
 
 use serfdom_agent::command_line::silence;
-use serfdom_client::remote::call;
-use serfdom_client::remote::services::{self, ChangeDocument, InstanceDocument, WEIGHT_DEFAULT};
-use serfdom_client::remote::wire::{NextRequest, Opened, Page, name};
+use serfdom_client::remote::services::{
+    self, ChangeDocument, InstanceDocument, NextInstances, OpenInstances, WEIGHT_DEFAULT,
+};
+use serfdom_client::remote::wire::{NextRequest, Opened};
+use serfdom_client::remote::{if_supported, send};
 
 use super::list::{NOT_READ, endpoint, reasons};
 use super::*;
@@ -19,12 +21,7 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
 }
 
 async fn watch(agent: &Client, selection: &Selection, out: &mut Output) -> Result {
-    let open = async {
-        match call(agent, name::SERVICES_OPEN, selection).await {
-            Err(error) if error.is_unknown_call() => Ok(None),
-            result => result.map(Some),
-        }
-    };
+    let open = async { if_supported(send::<OpenInstances>(agent, selection).await) };
     let Some(Opened { reader, .. }) = request(NOT_READ, open).await? else {
         return poll(agent, selection, out).await;
     };
@@ -32,8 +29,8 @@ async fn watch(agent: &Client, selection: &Selection, out: &mut Output) -> Resul
     let next = NextRequest { reader };
     let mut is_empty = true;
     while out.error.is_none() {
-        let page: Result<Page<ChangeDocument>, _> = tokio::select! {
-            page = call(agent, name::VALUES_NEXT, &next) => page.map_err(|error| escape_control(error.to_string())),
+        let page = tokio::select! {
+            page = send::<NextInstances>(agent, &next) => page.map_err(|error| escape_control(error.to_string())),
             () = silence(agent, TIMEOUT) => Err(format!("no response within {TIMEOUT:?}")),
         };
 

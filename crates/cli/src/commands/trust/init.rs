@@ -4,8 +4,7 @@ use std::io::ErrorKind;
 
 use serfdom::trust::{AdminKey, Role, create_credential, generate_admin_key};
 use serfdom_client::os_error;
-use serfdom_client::remote::trust::{Access, Status};
-use serfdom_client::remote::wire::name;
+use serfdom_client::remote::trust::{Access, ClusterAccess, TrustStatus};
 
 use crate::commands::admin::{call, hand_out, invitation_file, write_secret};
 use crate::commands::connect::connect;
@@ -42,7 +41,7 @@ async fn access_of_agent(flags: &Flags) -> Result<Access> {
         other => other,
     })?;
 
-    let status: Option<Status> = call(&agent, name::TRUST_STATUS, &()).await?;
+    let status = call::<TrustStatus>(&agent, &()).await?;
     if let Some(status) = status.filter(|_| !flags.is_on("force")) {
         return Err(format!(
             "The cluster {} has an admin key already, and `serf invite` adds a machine. With another key, all members \
@@ -51,7 +50,7 @@ async fn access_of_agent(flags: &Flags) -> Result<Access> {
         )
         .into());
     }
-    call(&agent, name::TRUST_ACCESS, &()).await
+    call::<ClusterAccess>(&agent, &()).await
 }
 
 fn write_key(path: &str, key: &AdminKey) -> Result {

@@ -7,9 +7,8 @@ mod role;
 mod subcommands;
 
 use base64ct::{Base64, Encoding};
-use serfdom_client::remote::trust::{Added, Member as Listed, Request};
+use serfdom_client::remote::trust::{Added, MembersWithUnsignedValues, Request};
 use serfdom_client::remote::values;
-use serfdom_client::remote::wire::name;
 
 use super::admin::{
     ADMIN_KEY, Admin, BIND, JOIN, OUT, call, print_keys, request, require_confirmation, require_force,
@@ -94,7 +93,7 @@ async fn collect(flags: &Flags, out: &mut Output) -> Result {
             machine may have written them. Check them with `serf trust adopt -dry-run`, and adopt or delete them first.".into());
     }
     if !admin.status.audit {
-        let holders: Vec<Listed> = call(&admin.agent, name::TRUST_UNSIGNED, &()).await?;
+        let holders = call::<MembersWithUnsignedValues>(&admin.agent, &()).await?;
         let harm = "leaves values unsigned. Run it on a member with 'trust_audit'. These members have some, or do not answer";
         require_force(flags, holders.iter(), harm)?;
     }

@@ -14,11 +14,13 @@ use serde::{Deserialize, Serialize};
 pub use self::availability::{Availability, Problem};
 pub use self::handler_result::{HandlerResult, HandlerStatus, OUTPUT_MAX, Progress};
 use super::call::{CallError, send};
-use super::wire::{JobChoice, JobRequest, MemberCall, PROGRESS_WAIT, WatchRequest};
+use super::wire::{JobChoice, JobRequest, MemberCall, PROGRESS_WAIT, PlannedMessage, WatchRequest};
 use crate::message::QueryRequest;
 use crate::{Client, Text, operations};
 
 operations! {
+    /// Fails as sending the message would.
+    pub CheckMessage(PlannedMessage) -> () = MESSAGES_CHECK;
     pub ChooseForJob(JobRequest) -> JobChoice = JOBS_CHOOSE;
     pub WatchQuery(MemberCall<WatchRequest>) -> Result<Watch, MemberError> = QUERIES_WATCH;
     pub QueryProgress(MemberCall<u64>) -> Result<Progress, MemberError> = QUERIES_PROGRESS;
@@ -69,6 +71,25 @@ impl Watch {
     pub fn new(id: u64, availability: Availability) -> Self {
         Self { id, availability }
     }
+}
+
+/// For a dry run: fails if the agent would refuse this query, or an event with its name and payload.
+#[doc(hidden)]
+pub async fn check(client: &Client, message: &QueryRequest, is_query: bool) -> Result<(), CallError> {
+    let planned = PlannedMessage {
+        is_query,
+        name: message.name.to_string(),
+        payload_bytes: message.payload.as_ref().map_or(0, Vec::len).try_into().unwrap_or(u16::MAX),
+        nodes: message.filter_nodes.iter().flatten().map(Text::to_string).collect(),
+        tags: message
+            .filter_tags
+            .iter()
+            .flatten()
+            .map(|(key, pattern)| (key.to_string(), pattern.to_string()))
+            .collect(),
+        timeout: Duration::from_nanos(message.timeout.unsigned_abs()),
+    };
+    send::<CheckMessage>(client, &planned).await
 }
 
 /// Makes a member keep the result of the next query of the client's agent with this name and payload.

@@ -32,6 +32,8 @@ operations! {
     pub FindInstances(Selection) -> Vec<InstanceDocument> = SERVICES_FIND;
     pub ListGroups(Selection) -> Vec<GroupDocument> = SERVICES_GROUPS;
     pub AnnouncedInstances(()) -> Vec<InstanceDocument> = SERVICES_ANNOUNCED;
+    pub OpenInstances(Selection) -> super::wire::Opened = SERVICES_OPEN;
+    pub NextInstances(super::wire::NextRequest) -> super::wire::Page<ChangeDocument> = VALUES_NEXT;
 }
 
 /// Selects services. Names and tags match in any case. The default selects all services.

@@ -34,9 +34,9 @@ use self::fallback::call_or;
 pub use self::history::{ListVersions, RevertValues};
 pub use self::history::{Reverted, history, preview_revert, revert_prefix};
 pub use self::reader::{Watch, list, list_versions, watch};
-pub use self::status::{Status, accept, discard, forget_deletions, merge, status};
 #[doc(hidden)]
-pub use self::status::{ValueStatus, describe_wait};
+pub use self::status::{ForceDiscard, ValueStatus, describe_wait};
+pub use self::status::{Status, accept, discard, forget_deletions, merge, status};
 use super::call::{CallError, call, send};
 use super::wire::{CopiesRequest, KeyRequest, PrefixRequest, WriteRequest, name};
 use crate::{Client, REQUEST_BYTES_MAX, operations};

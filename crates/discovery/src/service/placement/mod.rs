@@ -15,7 +15,7 @@ use serfdom_proto::trees::{CollectTree, sort_by_key};
 use serfdom_proto::vec_map::VecMap;
 
 use super::announcement::{
-    CHECKS_KEY, PROBLEMS_KEY, REGISTRY_KEY, Records, is_record, part_of, without_texts,
+    CHECKS_KEY, NAME_PREFIX, PROBLEMS_KEY, Records, is_record, part_of, without_texts,
 };
 
 /// The number of a part, a key, and its new value.
@@ -170,8 +170,11 @@ impl<'a> Draft<'a> {
 
     /// Admission has reserved room for what remains.
     fn remove_texts(&mut self) {
-        self.set(PROBLEMS_KEY, None);
-        self.set(REGISTRY_KEY, None);
+        let optional =
+            self.records.keys().filter(|key| **key == PROBLEMS_KEY || key.starts_with(NAME_PREFIX));
+        for key in Vec::from_iter(optional.copied()) {
+            self.set(key, None);
+        }
 
         let records = self.records.iter().filter(|(key, _)| is_record(key));
         let shortened: Vec<_> = records.map(|(key, record)| (*key, without_texts(key, record))).collect();

@@ -60,13 +60,12 @@ impl Events {
         self.names.take()
     }
 
-    /// Fires an event of this node: reports it locally and broadcasts it.
-    pub(crate) fn fire(
-        &mut self,
-        cx: &mut Context,
-        cutoff: &Cutoff,
-        new: &NewEvent<'_>,
-    ) -> Result<Admission, Failure> {
+    /// Encodes an event of this node. Fails if it is too long.
+    pub(crate) fn encode<'a>(
+        &self,
+        cx: &Context,
+        new: &NewEvent<'a>,
+    ) -> Result<(UserEvent<'a>, Vec<u8>), Failure> {
         let limit = cx.config().user_event_size_limit;
         if new.name.as_bytes().len() + new.payload.len() > limit {
             return Err(EventTooLong::Configured(limit).into());
@@ -78,10 +77,21 @@ impl Events {
             payload: if new.payload.is_empty() { None } else { Some(Cow::Borrowed(new.payload)) },
             coalesce: new.coalesce,
         };
-        let mut message = encode(MessageKind::UserEvent, &event);
+        let message = encode(MessageKind::UserEvent, &event);
         if message.len() > limit {
             return Err(EventTooLong::EncodedConfigured(limit).into());
         }
+        Ok((event, message))
+    }
+
+    /// Fires an event of this node: reports it locally and broadcasts it.
+    pub(crate) fn fire(
+        &mut self,
+        cx: &mut Context,
+        cutoff: &Cutoff,
+        new: &NewEvent<'_>,
+    ) -> Result<Admission, Failure> {
+        let (event, mut message) = self.encode(cx, new)?;
         let proof = signed::sign(cx, event.name, &mut message)?;
 
         // The event is always new, because the clock is later than all times that it has witnessed.

@@ -42,7 +42,7 @@ use crate::serf::persistence::{Persistence, repair_clocks};
 use crate::serf::queries::Queries;
 use crate::serf::queries::outgoing::Requester;
 use crate::serf::query::{Query, QueryKey};
-use crate::serf::readiness::Readiness;
+use crate::serf::readiness::{Certainty, Knowledge, Readiness};
 use crate::serf::recovery::Recovery;
 use crate::serf::replication::replica::{Cluster, Replica, Seeds, Set};
 use crate::serf::request::RequestKey;
@@ -201,7 +201,17 @@ impl Layer {
         self.recovery.cluster(&self.cx, self.members.table(), &self.joins)
     }
 
-    /// The one answer to whether the view of this node is complete.
+    pub(crate) fn knowledge(&self, now: Instant) -> Knowledge {
+        let values = match self.caught_up_replica(Set::Values) {
+            Err(StateError::Unmarked) => Certainty::NotExchanged,
+            _ if self.replica.is_confirmed(self.cluster()) => Certainty::Confirmed,
+            _ if self.replica.is_possibly_stale() => Certainty::PossiblyStale,
+            Ok(_) => Certainty::FromDisk,
+            Err(_) => Certainty::Waiting,
+        };
+        Knowledge { values, ..Knowledge::of_phase(self.readiness(now), self.has_partial_view()) }
+    }
+
     pub(crate) fn readiness(&self, now: Instant) -> Readiness {
         let table = self.members.table();
         let lacks = |set| self.caught_up_replica(set).is_err_and(|error| error == StateError::NotCaughtUp);
@@ -278,6 +288,7 @@ impl Layer {
             possibly_stale: self.patience.is_over(),
             disputed_names: self.conflict.disputes.count(self.cx.now()),
             health_score: gossip.health(),
+            stream_only_probes: gossip.stream_only_probes(),
             member_time: self.members.time(),
             event_time: self.events.time(),
             query_time: self.queries.time(),
@@ -434,6 +445,14 @@ impl Layer {
         let admission = self.events.fire(&mut self.cx, &self.cutoff, event)?;
         self.persistence.record_message(Clock::Event, admission);
         Ok(())
+    }
+
+    pub(crate) fn check_event(&self, event: &NewEvent<'_>) -> Result<(), Failure> {
+        self.events.encode(&self.cx, event).map(drop)
+    }
+
+    pub(crate) fn check_query(&self, query: &Query) -> Result<(), Failure> {
+        self.queries.check(&self.cx, self.members.table(), query)
     }
 
     pub(crate) fn start_query(&mut self, requester: Requester, query: &Query) -> Result<(), Failure> {

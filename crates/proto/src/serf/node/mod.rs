@@ -30,7 +30,7 @@ use crate::serf::member::{Member, NodeState, Status};
 use crate::serf::members::table::{Record, Table};
 use crate::serf::queries::outgoing::Requester;
 use crate::serf::queries::{cluster_size, default_timeout};
-use crate::serf::readiness::Readiness;
+use crate::serf::readiness::{Knowledge, Readiness};
 use crate::serf::requests::NewRequest;
 use crate::serf::resumption::Resumption;
 use crate::serf::stats::{Gauges, Stats};
@@ -354,6 +354,30 @@ impl Node {
     #[doc(hidden)]
     pub fn readiness(&self, now: Instant) -> Readiness {
         self.layer.readiness(now)
+    }
+
+    /// How far the answers of this node can be trusted at this time.
+    #[doc(hidden)]
+    pub fn knowledge(&self, now: Instant) -> Knowledge {
+        self.layer.knowledge(now)
+    }
+
+    /// Checks the size of a user event without sending it.
+    ///
+    /// # Errors
+    /// [`Command::UserEvent`] would fail with this error.
+    #[doc(hidden)]
+    pub fn check_event(&self, name: &Name, payload: &[u8]) -> Result<(), Failure> {
+        self.layer.check_event(&NewEvent { name, payload, coalesce: true })
+    }
+
+    /// Checks the size of a query without sending it.
+    ///
+    /// # Errors
+    /// [`Command::Query`] would fail with this error.
+    #[doc(hidden)]
+    pub fn check_query(&self, query: &crate::serf::Query) -> Result<(), Failure> {
+        self.layer.check_query(query)
     }
 
     /// Until when the end of this phase can be expected. A client that waits so long gets a late answer instead of an

@@ -32,7 +32,7 @@ use crate::serf::message::{Certificate, Exchange, decode};
 use crate::serf::output::broadcast::QueueKind;
 use crate::serf::query::{INTERNAL_PREFIX, Query, QueryEvent, QueryKey, RespondError};
 use crate::serf::snapshot::Snapshot;
-use crate::swim::{Address, CommandId, Instant, Name, Origin, Severity, Topic, retransmit_limit};
+use crate::swim::{Address, CommandId, Instant, Name, Origin, Peer, Severity, Topic, retransmit_limit};
 use crate::wire::serf::{self, FLAG_ACK, FLAG_NO_BROADCAST, PushPull, QueryResponse, RelayHeader};
 use crate::wire::{List, Malformed, MessageKind, Reader};
 
@@ -113,6 +113,14 @@ impl Queries {
 
     // Queries of this node
 
+    /// Fails if the query is too long. Nearly all random IDs are encoded as long as this one.
+    pub(crate) fn check(&self, cx: &Context, table: &Table, query: &Query) -> Result<(), Failure> {
+        let id = QueryId { ltime: self.time(), number: u32::MAX >> 1 };
+        let me = Peer { addr: cx.config().gossip.advertise.clone(), name: Some(cx.name().clone()) };
+        encode_query(cx, &on_wire(query, id, timeout_of(cx, table, query), &me, &filter::encode(query)))
+            .map(drop)
+    }
+
     /// Starts a query. [`Outcome::QueryStarted`] is reported before any reply.
     pub(crate) fn start(
         &mut self,
@@ -126,30 +134,19 @@ impl Queries {
             return Err(Failure::NotSupported);
         }
 
-        let present = cluster_size(table);
-        let timeout = match query.timeout {
-            Some(timeout) if !timeout.is_zero() => timeout,
-            _ => default_timeout(cx.config(), present),
-        };
+        let (present, timeout) = (cluster_size(table), timeout_of(cx, table, query));
         let id = self.pending.draw_id(&mut cx.rng, self.duplicates.time());
 
         let filters = filter::encode(query);
-        let me = cx.name().clone();
-        let addr = cx.config().gossip.advertise.clone();
-        let wire = serf::Query {
-            ltime: id.ltime,
-            id: id.number,
-            addr: addr.host.as_bytes().into(),
-            port: addr.port,
-            source_node: me.as_bytes(),
-            filters: if filters.is_empty() { List::absent() } else { List::of(&filters) },
-            flags: if query.ack { FLAG_ACK } else { 0 },
-            relay_factor: query.relay_factor,
-            timeout: timeout.as_nanos().try_into().unwrap_or(i64::MAX),
-            name: query.name.as_bytes(),
-            payload: if query.payload.is_empty() { None } else { Some(Cow::Borrowed(&query.payload)) },
-        };
-        let message = encode_query(cx, &wire)?;
+        let me = Peer { addr: cx.config().gossip.advertise.clone(), name: Some(cx.name().clone()) };
+        let wire = on_wire(query, id, timeout, &me, &filters);
+        let mut message = encode_query(cx, &wire)?;
+
+        // A query that does not fit in a datagram reaches no other node.
+        signed::sign(cx, wire.name, &mut message)?;
+        if message.len() > cx.queues.room() {
+            return Err(Failure::QueryTooLong(cx.queues.room()));
+        }
 
         let expected = if query.until_timeout { None } else { filter::expected_responders(table, query) };
         self.pending.insert(cx, id, PendingQuery::new(requester, query, expected), cx.now() + timeout)?;
@@ -358,8 +355,35 @@ pub(crate) fn log_respond_error(cx: &mut Context, kind: &str, err: RespondError)
     cx.notice(Severity::Error, Topic::Serf, format_args!("failed to respond to {kind} query: {err}"));
 }
 
+fn timeout_of(cx: &Context, table: &Table, query: &Query) -> Duration {
+    let given = query.timeout.filter(|timeout| !timeout.is_zero());
+    given.unwrap_or_else(|| default_timeout(cx.config(), cluster_size(table)))
+}
+
+fn on_wire<'a>(
+    query: &'a Query,
+    id: QueryId,
+    timeout: Duration,
+    origin: &'a Peer,
+    filters: &'a [Cow<'static, [u8]>],
+) -> serf::Query<'a> {
+    serf::Query {
+        ltime: id.ltime,
+        id: id.number,
+        addr: origin.addr.host.as_bytes().into(),
+        port: origin.addr.port,
+        source_node: origin.name.as_ref().map_or(&[], Name::as_bytes),
+        filters: if filters.is_empty() { List::absent() } else { List::of(filters) },
+        flags: if query.ack { FLAG_ACK } else { 0 },
+        relay_factor: query.relay_factor,
+        timeout: timeout.as_nanos().try_into().unwrap_or(i64::MAX),
+        name: query.name.as_bytes(),
+        payload: if query.payload.is_empty() { None } else { Some(Cow::Borrowed(&query.payload)) },
+    }
+}
+
 /// Encodes a query of this node. Fails if it is too long.
-fn encode_query(cx: &mut Context, query: &serf::Query<'_>) -> Result<Zeroizing<Vec<u8>>, Failure> {
+fn encode_query(cx: &Context, query: &serf::Query<'_>) -> Result<Zeroizing<Vec<u8>>, Failure> {
     // The payload may contain an encryption key. A growing vector would leave copies of it in memory.
     let mut message = Zeroizing::new(Vec::with_capacity(cx.queues.room()));
     serf::put(&mut message, MessageKind::Query, |writer| query.write(writer));
@@ -367,12 +391,6 @@ fn encode_query(cx: &mut Context, query: &serf::Query<'_>) -> Result<Zeroizing<V
     let limit = cx.config().query_size_limit;
     if message.len() > limit {
         return Err(Failure::QueryTooLong(limit));
-    }
-
-    // A query that does not fit in a datagram reaches no other node.
-    signed::sign(cx, query.name, &mut message)?;
-    if message.len() > cx.queues.room() {
-        return Err(Failure::QueryTooLong(cx.queues.room()));
     }
     Ok(message)
 }

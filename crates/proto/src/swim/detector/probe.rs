@@ -60,6 +60,8 @@ pub(crate) struct Prober {
     probe: Option<Probe>,
     /// The local health multiplier of Lifeguard: 0 is healthy. Each point extends a probe by one interval.
     health: u32,
+    /// How many of the latest probes in a row were answered only on a stream.
+    pub(crate) stream_only: u32,
     /// Number of probes in the current cycle.
     probes_in_cycle: usize,
     /// Whether a probe tick came while a probe was running.
@@ -441,7 +443,11 @@ impl Prober {
             );
             env.log(Severity::Warn, Topic::Probe, text);
             cx.notify(Notification::AnsweredOnlyByStream(&members[probe.target]));
-            return self.finish(env, &probe, -1);
+
+            let in_a_row = self.stream_only.saturating_add(1);
+            let end = self.finish(env, &probe, -1);
+            self.stream_only = in_a_row;
+            return end;
         }
 
         env.stats.failed_probes += 1;
@@ -465,6 +471,7 @@ impl Prober {
         let duration = env.now().since(probe.sent);
         env.stats.probe_time.record(duration);
         self.change_health(env.config(), health_change);
+        self.stream_only = 0;
 
         env.timers.cancel(Timer::ProbeUnanswered);
         env.timers.cancel(Timer::ProbeRepeat);

@@ -364,6 +364,10 @@ impl Gossip {
         self.prober.health()
     }
 
+    pub(crate) fn stream_only_probes(&self) -> u32 {
+        self.prober.stream_only
+    }
+
     /// The statistics counters.
     pub fn stats(&self) -> &Stats {
         &self.env.stats

@@ -33,7 +33,7 @@ use std::time::Duration;
 #[cfg(feature = "services")]
 use serfdom_discovery::health::DRAINED_TAG;
 use serfdom_proto::serf::{
-    Command, Coordinate, Member, Node, NodeState, Outcome, Query, Readiness, Status, Tags,
+    Command, Coordinate, Knowledge, Member, Node, NodeState, Outcome, Query, Readiness, Status, Tags,
 };
 use serfdom_proto::swim::{Address, CommandId, Name, Peer};
 use tokio::sync::RwLock;
@@ -726,17 +726,29 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         SerfHandler::watch(&self.inner.driver, Subject::Service).caught_up().await
     }
 
-    /// See [`Node::has_partial_view`].
+    /// How far the answers of this node can be trusted.
     #[doc(hidden)]
+    pub fn knowledge(&self) -> Knowledge {
+        self.inspect(Node::knowledge)
+    }
+
+    /// Reads the protocol's state, with the current time. The node waits meanwhile.
+    #[doc(hidden)]
+    pub fn inspect<T>(&self, look: impl FnOnce(&Node, serfdom_proto::swim::Instant) -> T) -> T {
+        let now = self.inner.endpoint.clock().now();
+        self.read(|node| look(node, now))
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `knowledge`"]
     pub fn has_partial_view(&self) -> bool {
         self.read(Node::has_partial_view)
     }
 
-    /// How complete the view of this node is.
     #[doc(hidden)]
+    #[deprecated = "use `knowledge`"]
     pub fn readiness(&self) -> Readiness {
-        let now = self.inner.endpoint.clock().now();
-        self.read(|node| node.readiness(now))
+        self.knowledge().phase()
     }
 
     /// Waits for a phase, as long as the node [expects](Node::expected_end) to get further. Each phase has

@@ -57,7 +57,7 @@ async fn follow(serf: Serf, mut view: View, mut added: mpsc::UnboundedReceiver<W
     loop {
         let next_change = updates.next_change();
         // The phase is read first, so that it never promises more than the members have.
-        view.set_readiness(serf.readiness(), serf.has_partial_view());
+        view.set_knowledge(serf.knowledge());
         let changed = updates.take(STEP);
         let has_more = changed.len() == STEP;
         changed.into_iter().for_each(|update| apply_update(&mut view, update));
@@ -80,7 +80,7 @@ async fn follow(serf: Serf, mut view: View, mut added: mpsc::UnboundedReceiver<W
             biased;
             Some(watched) = added.recv() => watches.push(watched),
             change = next_change => if change.is_err() { return },
-            () = sleep(clock.runtime(), INCOMPLETE_INTERVAL), if !older.is_complete() => {}
+            () = sleep(clock.runtime(), INCOMPLETE_INTERVAL), if !older.knowledge().services.is_whole() => {}
         }
     }
 }

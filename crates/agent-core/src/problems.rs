@@ -1,16 +1,11 @@
 //! The lasting faults of this agent. Each part reports its own, and withdraws them when their cause ends.
-//!
-//! `core/problems` adds what follows from the state of the node, tells the other members, and builds the cluster's list.
-
-mod fault;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use serfdom_discovery::local::actions::Omission;
+pub use serfdom_discovery::problems::reported::Fault;
 use tokio::sync::Notify;
-
-pub use self::fault::Fault;
 
 /// How often an active node looks for faults that no part reports.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
@@ -138,30 +133,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_see_neither_keys_nor_invitations() {
-        let secret = || "hunter2".to_owned();
-        for fault in [
-            Fault::RefusedMessage { text: secret(), ago: 1 },
-            Fault::RefusedForTime { text: secret(), ago: 1 },
-            Fault::UnfinishedRevocation { names: secret(), id: 1 },
-            Fault::ExcludedInvitation { names: secret(), id: 1 },
-            Fault::Unverified { reason: secret() },
-        ] {
-            let (whole, public) = (fault.problem(b"", ""), fault.without_secrets().problem(b"", ""));
-            assert!(whole.code == public.code && !format!("{public:?}").contains("hunter2"), "{public:?}");
-        }
-    }
-
-    #[test]
     fn report_replaces_only_that_of_its_source_and_can_expire() {
         let reports = Reports::default();
         reports.set(Source::Start, [Fault::KeysLocked]);
-        reports.set(Source::Join, [Fault::NoState]);
+        reports.set(Source::Join, [Fault::UdpBlocked]);
         reports.set(Source::Start, [Fault::HandlerSlow]);
-        assert_eq!(reports.faults(), [Fault::HandlerSlow, Fault::NoState]);
+        assert_eq!(reports.faults(), [Fault::HandlerSlow, Fault::UdpBlocked]);
 
         reports.set(Source::Start, None);
-        reports.set_for(Duration::ZERO, Source::Join, [Fault::NoState]);
+        reports.set_for(Duration::ZERO, Source::Join, [Fault::UdpBlocked]);
         assert_eq!(reports.count_sources(|_| true), 0);
     }
 }

@@ -1,0 +1,162 @@
+//! What this node sees of each member, including itself.
+
+use std::time::UNIX_EPOCH;
+
+use serfdom_proto::serf::trust::{TrustError, VerifiedMember};
+use serfdom_proto::swim::Name;
+
+use super::facts::{Facts, Roles};
+use super::problem::{Problem, faults};
+use super::values::{RESOLVE_FOREIGN, describe_ages};
+use crate::health::HealthStatus;
+use crate::history::entry::Change;
+use crate::history::flaps::{FLAP_WINDOW, flapping};
+use crate::service::announcement::is_allowed;
+use crate::shell::{shell_argument, shell_word};
+use crate::tags::tag_warning;
+
+pub const MEMBER_DOWN: &str = "member-down";
+pub const FLAPPING: &str = "flapping";
+pub const WRONG_CLOCK: &str = "wrong-clock";
+pub const FOREIGN_VALUES: &str = "foreign-values";
+
+/// The start of 2025, in seconds since 1970. Serfdom is younger, so a clock with an earlier date has not been set.
+const EARLIEST_DATE: i64 = 1_735_689_600;
+/// Most tags and services of a member that a problem names.
+const NAMED_MAX: usize = 8;
+
+faults! {
+    /// A member has failed, is unreachable, or has been absent since this agent started.
+    Error MEMBER_DOWN: MemberDown { state: &'static str, name: String } "It {state}.",
+        "`serf history {name}` shows what happened. If it is gone for good, run `serf force-leave {name}`.";
+    /// In the last 5 minutes, a member has been unreachable or failed three times, or twice with a [delayed
+    /// return](../../crates/proto/src/swim/failure-detection.md#unreachable).
+    Warning FLAPPING: Flapping { outages: usize, minutes: u64 }
+        "It has had {outages} outages in the last {minutes} minutes.",
+        "Check its link, its load and its log; `serf history NAME` has the times. If all members flap, check this \
+         node.";
+    /// A member's clock differs from those of the cluster. HashiCorp's agents don't report theirs.
+    Error WRONG_CLOCK: WrongClock { seconds: i64 }
+        "Its system clock differs by {seconds:+}s from the rest of the cluster.",
+        "Run `date -u` on both sides, because the majority can be wrong too. Correct the wrong clocks, and let NTP \
+         keep them right.";
+    OthersClocksUnset
+        "Its system clock looks right, but the other members go by a date before 2025, which can't be right.",
+        "Set the clocks of the other machines, and let NTP keep them right.";
+    /// A member has the values of [another cluster](values.md#two-clusters).
+    Error FOREIGN_VALUES: ForeignValues { ages: String }
+        "Its shared values belong to another cluster, so none are exchanged with it.{ages}", "{RESOLVE_FOREIGN}";
+    /// A tag can't be used as it is.
+    Warning "invalid-tag": InvalidTag { text: String } "Its {text}.",
+        "Change the tag in its configuration, or with `serf tags` there.";
+    /// A live member has no valid invitation, or is listed at an address that it has not signed.
+    Error "unverified": NoInvitation "It has no valid invitation, so a node that enforces roles ignores it.",
+        "Start it with a file from `serf invite`. HashiCorp's agents cannot have one.";
+    Unverified { reason: String } "A node that enforces roles ignores it: {reason}.",
+        "Compare `serf trust list` on both nodes, and read its log.";
+    /// A member announces tags or services that its role does not allow.
+    Error "beyond-role": BeyondRole { role: String, word: String, flags: String }
+        "It announces tags or services that its role '{role}' does not allow, so a node that enforces roles omits \
+         them.",
+        "If they are right, run `serf trust role {word} -add` with {flags}.";
+    /// A member has `trust_audit`, so it obeys everyone until you finish [the
+    /// change](security.md#turn-it-on-in-a-running-cluster).
+    Error "audit-mode": AuditMode "It has 'trust_audit' set, so it obeys any machine that knows the gossip key.",
+        "Once all members have invitations, remove 'trust_audit' on that node and run `serf restart` there.";
+    /// A member's release is too old for the cluster's [collections](security.md#collect-deletions).
+    Error "upgrade-needed": MissesCollections
+        "Its release can't read what `serf trust collect` has recorded, so it may still serve keys that were \
+         deleted.",
+        "Upgrade it to Serfdom 0.4 or later.";
+}
+
+pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
+    let mut problems: Vec<_> = facts.down.iter().map(|(name, status)| down(facts, name, *status)).collect();
+    let mut add = |name: &Name, fault: Fault| problems.push(facts.of_member(name, fault.problem()));
+
+    for (name, outages) in flapping(&facts.history, facts.now) {
+        add(&name, Fault::Flapping { outages, minutes: FLAP_WINDOW.as_secs() / 60 });
+    }
+    for (name, seconds) in &facts.values.wrong_clocks {
+        add(&name.into(), wrong_clock(facts, *seconds));
+    }
+    // If this node is apart, the fault is its own.
+    for name in facts.values.foreign.iter().filter(|_| !facts.values.apart) {
+        add(&name.into(), Fault::ForeignValues { ages: describe_ages(&facts.values) });
+    }
+    for node in facts.catalog.nodes().filter(|node| node.is_alive()) {
+        if let Some(text) = node.tags.iter().find_map(|(key, value)| tag_warning(key, value)) {
+            add(&node.id, Fault::InvalidTag { text });
+        }
+    }
+
+    if let Some(Roles { status, members, .. }) = &facts.roles {
+        for (name, verification) in members {
+            let of_role = match verification {
+                Ok(verified) => beyond_role(facts, verified),
+                Err(error) if *error == TrustError::Unsigned || !facts.shows_secrets => {
+                    Some(Fault::NoInvitation)
+                }
+                Err(error) => Some(Fault::Unverified { reason: error.to_string() }),
+            };
+            let outdated = status.outdated.contains(name).then_some(Fault::MissesCollections);
+            let auditing = status.auditing.contains(name).then_some(Fault::AuditMode);
+            [of_role, outdated, auditing].into_iter().flatten().for_each(|fault| add(name, fault));
+        }
+    }
+    problems
+}
+
+fn down(facts: &Facts, name: &Name, status: Option<HealthStatus>) -> Problem {
+    let (state, changes): (_, &[Change]) = match status {
+        Some(HealthStatus::Failed) => ("has failed", &[Change::Failed]),
+        Some(_) => ("is unreachable", &[Change::Unreachable, Change::Flapping]),
+        None => ("is absent", &[]),
+    };
+    let fault = Fault::MemberDown { state, name: shell_argument(&name.to_string(), "NAME").to_owned() };
+    let since = facts.latest(name, |entry| changes.contains(&entry.change));
+    Problem { since, ..facts.of_member(name, fault.problem()) }
+}
+
+/// The fault of a clock that is this many seconds ahead. Machines without a battery boot together with the same wrong date,
+/// and can outvote a right clock.
+fn wrong_clock(facts: &Facts, seconds: i64) -> Fault {
+    let own_date = facts.now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
+    let own_lead = facts.values.wrong_clocks.get(&facts.local.to_string()).copied().unwrap_or(0);
+    let cluster_date = own_date.saturating_sub(own_lead);
+
+    if cluster_date < EARLIEST_DATE && cluster_date.saturating_add(seconds) >= EARLIEST_DATE {
+        Fault::OthersClocksUnset
+    } else {
+        Fault::WrongClock { seconds }
+    }
+}
+
+fn beyond_role(facts: &Facts, verified: &VerifiedMember) -> Option<Fault> {
+    let VerifiedMember { member, role, omitted_tags, .. } = verified;
+    let service_flag = |name: &str| format!("-service={}", shell_word(name));
+    let tag_flag = |tag: &String| match tag.split_once('=') {
+        Some((key, name)) if key.eq_ignore_ascii_case("service") => service_flag(name),
+        _ => format!("-tag={}", shell_word(tag)),
+    };
+
+    let mut flags: Vec<String> = omitted_tags.iter().map(tag_flag).collect();
+    if let Some(node) = facts.catalog.named(&member.name.to_string()) {
+        flags.extend(node.remarks.iter().flat_map(|it| &it.beyond_role).map(|name| service_flag(name)));
+
+        // In the audit mode, the catalog has what a node that enforces roles would omit.
+        let is_audit = facts.roles.as_ref().is_some_and(|roles| roles.status.is_audit);
+        let announced = node.services.iter().filter(|it| is_audit && !it.is_from_tags);
+        flags.extend(
+            announced.filter(|it| !is_allowed(&it.name, Some(role))).map(|it| service_flag(&it.name)),
+        );
+    }
+    flags.sort_unstable();
+    flags.dedup();
+
+    (!flags.is_empty()).then(|| Fault::BeyondRole {
+        role: role.name().to_owned(),
+        word: shell_argument(role.name(), "ROLE").to_owned(),
+        flags: flags[..flags.len().min(NAMED_MAX)].join(" "),
+    })
+}

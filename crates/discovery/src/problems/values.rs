@@ -1,0 +1,147 @@
+//! The problems of this node's shared values.
+
+use serfdom_proto::serf::Certainty;
+use serfdom_proto::serf::state::{DELETION_BYTES_MAX, DELETIONS_MAX, SHARED_BYTES_MAX, SHARED_KEYS_MAX};
+use serfdom_proto::swim::Name;
+
+use super::facts::Facts;
+use super::problem::{Problem, faults};
+use super::reported;
+use crate::names::first_names;
+use crate::values::{Status, describe_awaited};
+
+pub const VALUES_UNKNOWN: &str = "values-unknown";
+pub const VALUES_UNCONFIRMED: &str = "values-unconfirmed";
+pub const VALUES_BEHIND: &str = "values-behind";
+
+/// From this share of a quota of live values on, it is a problem.
+const FULL_PERCENT: usize = 80;
+/// The cluster forgets deletions at this share of their budget. So more of them show an obstacle.
+const DELETIONS_PERCENT: usize = 50;
+
+pub(super) const RESOLVE_FOREIGN: &str = "Run `serf kv merge` to keep the values of both. To drop those of one side instead, \
+    compare `serf kv list` on both, and run `serf kv discard` on the side that you don't need.";
+const ADOPT: &str = "A stolen machine may have written them. On an admin, list those of the member NODE with \
+    `serf trust adopt NODE -dry-run`, and write or delete each key whose value there you don't trust. Then repeat that \
+    command without -dry-run.";
+const END_WAIT: &str = "Start those members. If they are gone for good, run `serf force-leave NAME` for each, or continue \
+    with this agent's values with `serf kv accept`.";
+
+faults! {
+    /// The agent has no values yet, because it hasn't reached its cluster.
+    Error VALUES_UNKNOWN: Unknown { awaited: String }
+        "Its reads of shared values fail until it has caught up, and it is waiting for {awaited}.",
+        "Correct the other findings, or try again in a moment. If there is no cluster yet, `serf kv accept` starts \
+         without one.";
+    /// The agent [is waiting](running.md#when-members-are-gone) for silent members or seeds, or serves possibly stale
+    /// values without them.
+    Error VALUES_UNCONFIRMED: Unconfirmed { awaited: String, effect: &'static str }
+        "It has not caught up with the shared values, and is waiting for {awaited}. Until then, reads {effect}, and \
+         handlers and templates that use values are on hold.",
+        "{END_WAIT}";
+    PossiblyStale { awaited: String }
+        "It serves possibly stale values, because it has not heard from {awaited}. This ends when most members are \
+         back, or after reconnect_timeout.",
+        "{END_WAIT}";
+    /// The agent can't fetch newer values.
+    Error VALUES_BEHIND: Behind "It is out of sync with its peers, and keeps failing to fetch newer shared values.",
+        "Allow TCP and UDP between the gossip ports. `serf doctor` on that machine tests them.";
+    /// The agent's tags or `protocol` leave no room for values and services.
+    Error "values-off": NoState
+        "It exchanges neither values nor services, because its tags are too long or its protocol is old.",
+        "Shorten its tags, or remove the setting 'protocol'.";
+    /// Most members have the values of [another cluster](values.md#two-clusters) than this agent.
+    Error "foreign-values": Apart { names: String, ages: String }
+        "It exchanges no shared values with the members of another cluster: {names}.{ages}", "{RESOLVE_FOREIGN}";
+    /// Live values use more than 80 % of the keys or bytes.
+    Error "values-full": Full { used: usize, max: usize, unit: &'static str }
+        "The shared values use {used} of {max} {unit}, and writes beyond that fail.", "Delete or shorten values.";
+    /// [Tombstones](values.md#deletions) use more than half of their space.
+    Error "many-deletions": ManyDeletions { count: usize, bytes: usize, obstacle: String }
+        "Its {count} deleted keys ({bytes} bytes) fill more than half of the space for tombstones, and new keys are \
+         rejected when it is full. They are kept because {obstacle}.",
+        "Repair or upgrade such members, or remove them with `serf force-leave -prune NAME`. `serf kv forget` needs \
+         no majority, but a part of the cluster that is cut off may then drop some writes, which it saves to a \
+         file.";
+    /// The agent has dropped values that its cluster does not have. It ends when you delete their file.
+    Error "values-dropped": Dropped { count: u64 }
+        "It has dropped {count} shared value(s) that its cluster does not have.",
+        "If it has a data directory, they are in dropped-values-N.json there. Some may have been deleted on purpose, \
+         so write only the ones you need, with `serf kv put`.";
+    /// The agent [retains values](security.md#retained-values) whose writer has lost the right, and can't pass them on.
+    Error "retained-values": RetainedValues { count: usize }
+        "It retains {count} value(s) from a writer that has lost its right, so new members do not receive them.",
+        "{ADOPT}";
+    /// Another member retains values that this agent may lack.
+    Error "values-incomplete": Incomplete { names: String }
+        "Its copy of the values may be incomplete, because these members retain values that it cannot verify: \
+         {names}.",
+        "{ADOPT}";
+}
+
+pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
+    let status = &facts.values;
+    let names = |names: &[String]| first_names(&Vec::from_iter(names.iter().map(Name::from)));
+
+    let mut faults = Vec::new();
+    if status.apart {
+        faults.push(Fault::Apart { names: names(&status.foreign), ages: describe_ages(status) });
+    } else {
+        faults.extend(of_wait(facts));
+    }
+    if status.lag_seconds.is_some() {
+        faults.push(Fault::Behind);
+    }
+    if status.retained > 0 {
+        faults.push(Fault::RetainedValues { count: status.retained });
+    }
+    if !status.retained_elsewhere.is_empty() {
+        faults.push(Fault::Incomplete { names: names(&status.retained_elsewhere) });
+    }
+
+    let exceeds = |used: usize, max: usize, percent: usize| used > max / 100 * percent;
+    for (used, max, unit) in
+        [(status.keys, SHARED_KEYS_MAX, "keys"), (status.bytes, SHARED_BYTES_MAX, "bytes")]
+    {
+        if exceeds(used, max, FULL_PERCENT) {
+            faults.push(Fault::Full { used, max, unit });
+        }
+    }
+    let (count, bytes) = (status.deletions, status.deletion_bytes);
+    if exceeds(count, DELETIONS_MAX, DELETIONS_PERCENT)
+        || exceeds(bytes, DELETION_BYTES_MAX, DELETIONS_PERCENT)
+    {
+        let obstacle =
+            status.obstacle.as_deref().unwrap_or("the cluster has not forgotten them yet").to_owned();
+        faults.push(Fault::ManyDeletions { count, bytes, obstacle });
+    }
+
+    // The count only grows, but the file with the values goes when the operator has dealt with them.
+    let has_file = facts.reported.iter().any(|fault| matches!(fault, reported::Fault::DataDir { .. }));
+    if status.dropped > 0 && (has_file || !facts.has_data_dir) {
+        faults.push(Fault::Dropped { count: status.dropped });
+    }
+    facts.own(faults.iter().map(Fault::problem))
+}
+
+fn of_wait(facts: &Facts) -> Option<Fault> {
+    let awaited = describe_awaited(&facts.values.awaited);
+    // Only then is a silent member the cause, rather than the join or the network.
+    let misses_members = facts.knowledge.members.is_whole() && !facts.values.awaited.is_empty();
+
+    match facts.knowledge.values {
+        Certainty::Confirmed => None,
+        Certainty::NotExchanged => Some(Fault::NoState),
+        Certainty::PossiblyStale => Some(Fault::PossiblyStale { awaited }),
+        Certainty::FromDisk => Some(Fault::Unconfirmed { awaited, effect: "may be outdated" }),
+        _ if misses_members => Some(Fault::Unconfirmed { awaited, effect: "fail" }),
+        _ => Some(Fault::Unknown { awaited }),
+    }
+}
+
+/// A further sentence about two clusters, or nothing.
+pub(super) fn describe_ages(status: &Status) -> String {
+    let ages = status.began.as_ref().zip(status.foreign_began.as_ref());
+    ages.map(|(own, other)| format!(" This agent's values go back to {own}, and theirs to {other}."))
+        .unwrap_or_default()
+}
