@@ -1,12 +1,14 @@
 //! Turns a service in one of the two formats into a valid definition.
 
 use serfdom_checks::settings::service_checks;
+use serfdom_client::remote::services::DeploySettings;
 pub use serfdom_client::remote::services::ServiceSettings;
 use serfdom_discovery::check::service::{Origin, ServiceCheck};
 use serfdom_discovery::definition::{
     AddedCheck, CHECKS_MAX, Definition, Formats, InvalidDefinition, Json, NODE_ID, Source, check_count,
     default_check_id,
 };
+use serfdom_discovery::deploy::{self, Deployment, META_KEY};
 use serfdom_discovery::service::{Service, Strictness};
 
 use crate::consul::check::{
@@ -80,6 +82,18 @@ impl Formats for AgentFormats {
         }
         Written::Consul(service).define(Origin::Client)
     }
+
+    fn deploy(&self, definition: &Definition) -> Option<deploy::Settings> {
+        // Most services are spared the decoding.
+        definition.service.meta.get(META_KEY)?;
+        let Source::Native(json) = &definition.source else { return None };
+
+        let DeploySettings { run, drain_time, timeout, health_timeout, .. } =
+            json.decode::<ServiceSettings>().ok()?.deploy?;
+        let [drain_time, timeout, health_timeout] =
+            [drain_time, timeout, health_timeout].map(|it| it.to_std());
+        Some(deploy::Settings { run, drain_time, timeout, health_timeout })
+    }
 }
 
 /// The node, with the checks that Consul's files have for it.
@@ -93,7 +107,7 @@ fn define_native(
     source: Source,
     origin: Origin,
 ) -> Result<Definition, InvalidDefinition> {
-    let service = Service {
+    let mut service = Service {
         id: settings.effective_id().into(),
         address: settings.address,
         weight: settings.weight,
@@ -102,12 +116,32 @@ fn define_native(
         ..Service::new(&settings.name, settings.port)
     };
     service.validate(Strictness::Strict)?;
+    if let Some(deploy) = &settings.deploy {
+        check_deploy(deploy, origin).map_err(|error| InvalidDefinition::Check(error.into()))?;
+        let mut meta = settings.meta.clone();
+        meta.insert(META_KEY.to_owned(), Deployment::longest());
+        service.meta = meta.into();
+    }
 
     let count = check_count(settings.checks.len(), CHECKS_MAX)?;
     let checks =
         service_checks(&settings.checks, origin).map_err(|error| InvalidDefinition::Check(error.into()))?;
     let check_ids = (0..count).map(|index| default_check_id(&service.id, index, count)).collect();
     Ok(Definition { check_ids, ..Definition::new(service, checks, source, origin) })
+}
+
+fn check_deploy(deploy: &DeploySettings, origin: Origin) -> Result<(), &'static str> {
+    if origin == Origin::Client {
+        Err("'deploy' runs a command, so only the agent's configuration can set it")
+    } else if deploy.run.trim().is_empty() {
+        Err("'deploy' has no command; set 'run' to one that installs $SERF_DEPLOY_VERSION")
+    } else if deploy.drain_time.as_nanos() < 0 {
+        Err("'drain_time' of 'deploy' is negative; set it to how long your slowest request takes")
+    } else if deploy.timeout.as_nanos() <= 0 || deploy.health_timeout.as_nanos() <= 0 {
+        Err("'timeout' and 'health_timeout' of 'deploy' must be above 0; set a time such as \"10m\"")
+    } else {
+        Ok(())
+    }
 }
 
 fn define_consul(

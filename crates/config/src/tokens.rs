@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::INTERNAL_PREFIX;
-use serfdom::proto::serf::trust::{TrustError, covers_name, covers_prefix, is_pattern};
+use serfdom::proto::serf::trust::{PLAN_PREFIX, TrustError, covers_name, covers_prefix, is_pattern};
 use serfdom_discovery::local::error::RegistryError;
 use serfdom_support::text::logged_name;
 use subtle::ConstantTimeEq;
@@ -32,6 +32,8 @@ pub struct Token {
     value: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     read_value: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    deploy: Vec<String>,
 }
 
 /// A kind of request that a token can be allowed. It is displayed as its key in the entry.
@@ -86,7 +88,7 @@ pub(crate) enum InvalidToken {
         "'{}' is not a pattern for the right '{right}'; write one name, or one prefix that ends with '*'",
         logged_name(.pattern.as_bytes())
     )]
-    Pattern { right: Right, pattern: String },
+    Pattern { right: String, pattern: String },
 }
 
 impl Token {
@@ -99,11 +101,11 @@ impl Token {
             return Err(InvalidToken::Hash);
         }
 
-        for right in [Right::Service, Right::Event, Right::Query, Right::Value, Right::ReadValue] {
-            for pattern in self.patterns(right) {
-                if !is_pattern(pattern) {
-                    return Err(InvalidToken::Pattern { right, pattern: pattern.clone() });
-                }
+        let rights = [Right::Service, Right::Event, Right::Query, Right::Value, Right::ReadValue];
+        let lists = rights.map(|right| (right.to_string(), self.patterns(right)));
+        for (right, patterns) in lists.into_iter().chain([("deploy".to_owned(), &self.deploy[..])]) {
+            if let Some(pattern) = patterns.iter().find(|pattern| !is_pattern(pattern)) {
+                return Err(InvalidToken::Pattern { right, pattern: pattern.clone() });
             }
         }
         Ok(())
@@ -111,7 +113,7 @@ impl Token {
 
     /// The warning for `"deploy,restart"`. Keys are left out, because commas are common in them.
     pub(crate) fn warning(&self) -> Option<String> {
-        let mut names = self.service.iter().chain(&self.event).chain(&self.query);
+        let mut names = self.service.iter().chain(&self.event).chain(&self.query).chain(&self.deploy);
         let name = logged_name(names.find(|name| name.contains(','))?.as_bytes());
         Some(format!(
             "'{name}' is one name that contains a comma; to allow several, list each in its own quotes"
@@ -129,6 +131,13 @@ impl Token {
         }
 
         let missing = match need {
+            Need::Name(Right::Value, key) | Need::Prefix(Right::Value, key)
+                if key.starts_with(PLAN_PREFIX) =>
+            {
+                format!(
+                    "the right to write under '{PLAN_PREFIX}'; use `serf deploy` or `serf services minimum`"
+                )
+            }
             Need::AnyPattern(right) => format!("the right '{right}'"),
             Need::Name(right, name) => format!("the right '{right}' for '{}'", logged_name(name.as_bytes())),
             Need::Prefix(right, prefix) => {
@@ -137,6 +146,20 @@ impl Token {
             Need::AnyToken | Need::RpcAuth => "a right that only rpc_auth has".to_owned(),
         };
         Err(Refusal::Token { token: self.name.clone(), missing })
+    }
+
+    /// Checks the right `deploy` for the service with this name.
+    pub fn check_deploy(&self, service: &str) -> Result<(), Refusal> {
+        if self.deploy.iter().any(|pattern| covers_service(pattern, service)) {
+            return Ok(());
+        }
+        let missing = format!("the right 'deploy' for '{}'", logged_name(service.as_bytes()));
+        Err(Refusal::Token { token: self.name.clone(), missing })
+    }
+
+    /// Whether it may deploy any service.
+    pub fn may_deploy(&self) -> bool {
+        !self.deploy.is_empty()
     }
 
     /// Refuses the default ID of a check of another service, which would block the registration of that service.
@@ -161,11 +184,13 @@ impl Token {
             Need::RpcAuth => false,
             Need::AnyPattern(right) => self.has_pattern(right, |_| true),
             Need::Name(Right::Query, name) if name.as_bytes().starts_with(INTERNAL_PREFIX.as_ref()) => false,
+            Need::Name(Right::Value, key) | Need::Prefix(Right::Value, key)
+                if key.starts_with(PLAN_PREFIX) =>
+            {
+                false
+            }
             Need::Name(Right::Service, name) => {
-                let name = name.to_ascii_lowercase();
-                self.has_pattern(Right::Service, |pattern| {
-                    covers_name(&pattern.to_ascii_lowercase(), name.as_bytes())
-                })
+                self.has_pattern(Right::Service, |pattern| covers_service(pattern, name))
             }
             Need::Name(right, name) => {
                 self.has_pattern(right, |pattern| covers_name(pattern, name.as_bytes()))
@@ -190,6 +215,10 @@ impl Token {
             Right::ReadValue => &self.read_value,
         }
     }
+}
+
+fn covers_service(pattern: &str, name: &str) -> bool {
+    covers_name(&pattern.to_ascii_lowercase(), name.to_ascii_lowercase().as_bytes())
 }
 
 /// The SHA-256 of a secret, in hexadecimal digits in lower case.

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`definition`], [`check`] | a service of this node, and its checks |
 //! | [`local`] | the state of this node: what it stores, announces and replies |
+//! | [`deploy`] | the version of a service, and how an instance gets it |
 //! | [`service`] | a service, and how it travels in the state of its member |
 //! | [`node`], [`instance`] | a member with its services, and one of those services |
 //! | [`health`] | the states of health |
@@ -28,6 +29,7 @@ pub mod balance;
 pub mod catalog;
 pub mod check;
 pub mod definition;
+pub mod deploy;
 pub mod health;
 pub mod history;
 pub mod instance;

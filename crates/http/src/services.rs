@@ -13,7 +13,9 @@ use serde::Deserialize;
 use serfdom_agent_core::core::catalog::Incomplete;
 use serfdom_agent_core::core::instance_watch::InstanceWatch;
 use serfdom_agent_core::model::changes::Changes;
-use serfdom_agent_core::model::selection::{Errors, require_known, selected_instances, selected_services};
+use serfdom_agent_core::model::selection::{
+    Errors, require_known, selected_instances, selected_services, with_plans,
+};
 use serfdom_client::remote::services::{ChangeDocument, InstanceDocument, Selection, ServiceDocument};
 use serfdom_discovery::catalog::Catalog;
 use serfdom_support::connection_limit::Resource;
@@ -46,7 +48,8 @@ pub(crate) struct ServiceFilter {
 pub(crate) async fn list_services(cx: Context, Query(filter): Query<ServiceFilter>) -> ApiResult {
     let selection = selection(None, filter.tag, filter.local)?;
     let catalog = catalog_with_services(&cx, &selection).await?;
-    cx.expensive_on_thread(move || Json(selected_services(&selection, &catalog))).await
+    let plans = cx.core().plans();
+    cx.expensive_on_thread(move || Json(with_plans(selected_services(&selection, &catalog), &plans))).await
 }
 
 #[derive(Default, Deserialize, IntoParams)]

@@ -161,7 +161,7 @@ pub mod internal {
     pub use crate::node::serf::services::finder::apply_update;
     pub use crate::node::serf::services::watch::WatchWriter;
     #[cfg(feature = "trust")]
-    pub use crate::node::serf::{calls::authorize_call, rotation};
+    pub use crate::node::serf::{calls::authorize_call, calls::authorize_role, rotation};
     #[cfg(feature = "services")]
     pub use crate::store::state::LastOwner;
 }

@@ -38,6 +38,9 @@ pub(crate) struct Explore {
     /// Run only the scenario with service discovery
     #[arg(long)]
     discovery: bool,
+    /// Run only the scenario with deploys
+    #[arg(long)]
+    deploys: bool,
     /// Run only the scenario with ordinary faults in clusters of many sizes
     #[arg(long)]
     gossip: bool,
@@ -76,6 +79,9 @@ pub(crate) struct Replay {
     /// Run the year with invitations instead
     #[arg(long, conflicts_with_all = ["keep", "shrink", "theft", "admins", "discovery", "gossip"])]
     year: bool,
+    /// Run the scenario with deploys instead
+    #[arg(long, conflicts_with_all = ["keep", "shrink", "theft", "admins", "discovery", "gossip", "year"])]
+    deploys: bool,
 }
 
 /// A scenario that depends only on its seed.
@@ -96,6 +102,11 @@ const DISCOVERY: SeededScenario = SeededScenario {
     flag: "discovery",
     subject: "service discovery",
     run: |seed, tracer| crate::discovery::run(seed, None, tracer),
+};
+const DEPLOYS: SeededScenario = SeededScenario {
+    flag: "deploys",
+    subject: "deploys",
+    run: |seed, tracer| crate::discovery::deploys::run(seed, None, tracer),
 };
 const GOSSIP: SeededScenario =
     SeededScenario { flag: "gossip", subject: "ordinary faults", run: crate::gossip::run };
@@ -122,6 +133,7 @@ impl Explore {
             (ADMINS, self.admins),
             (YEAR, self.year),
             (DISCOVERY, self.discovery),
+            (DEPLOYS, self.deploys),
             (GOSSIP, self.gossip),
         ];
         let runs_all = !kinds.iter().any(|(_, is_chosen)| *is_chosen);
@@ -191,6 +203,7 @@ impl Replay {
             (&ADMINS, self.admins),
             (&YEAR, self.year),
             (&DISCOVERY, self.discovery),
+            (&DEPLOYS, self.deploys),
             (&GOSSIP, self.gossip),
         ];
         let kind = kinds.into_iter().find_map(|(kind, is_chosen)| is_chosen.then_some(kind));

@@ -70,6 +70,17 @@ pub async fn run(script: &str, file: Option<&Path>, limit: Duration) -> Result<(
     run_command(command, SHELL, limit).await
 }
 
+/// Like [`run`], with further environment variables.
+pub async fn run_with(
+    script: &str,
+    variables: &[(&str, String)],
+    limit: Duration,
+) -> Result<(), CommandError> {
+    let mut command = shell(script);
+    command.envs(variables.iter().cloned());
+    run_command(command, SHELL, limit).await
+}
+
 /// Like [`run`], for a program and its arguments. No shell interprets them.
 pub async fn run_program(args: &[String], limit: Duration) -> Result<(), CommandError> {
     let name = args.first().map_or("", String::as_str);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use minijinja::Value;
 use minijinja::value::{Enumerator, Object, ObjectRepr};
+use serfdom_discovery::deploy::Deployment;
 use serfdom_discovery::locality::{Group, Locality, SITE_TAG, ZONE_TAG};
 use serfdom_discovery::outages::Outage;
 use serfdom_discovery::service::Service;
@@ -146,6 +147,7 @@ impl Object for Instance {
             "weight" => service.weight.into(),
             "tags" => Value::from_object(TagList(self.clone())),
             "meta" => Value::from_pairs(service.meta.iter()),
+            "version" => Deployment::of(service).map(|it| it.release.version).unwrap_or_default().into(),
             "status" => self.status.as_str().into(),
             "available" => self.is_available.into(),
             key => return self.member.doubts.missing(Doubt::InstanceField, key),

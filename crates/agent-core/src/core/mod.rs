@@ -42,6 +42,7 @@ use serfdom_client::message::HistoryResponse;
 use serfdom_config::Config;
 use serfdom_config::handlers::EventHandlers;
 use serfdom_config::seeds::JoinList;
+use serfdom_discovery::deploy::Plans;
 use serfdom_discovery::history::action::Action;
 use serfdom_discovery::history::entry::Change;
 use serfdom_support::logging::{Log, Watch};
@@ -347,6 +348,11 @@ impl Core {
         &self.values
     }
 
+    /// The versions and the minimums of the services. Empty until the node has values.
+    pub fn plans(&self) -> Plans {
+        local::deploys::plans_of(&self.serf).unwrap_or_default()
+    }
+
     // Events, queries and keys
 
     pub(crate) fn subscribe(&self) -> Events {
@@ -384,6 +390,11 @@ impl Core {
             self.history.record_action(Change::Query, action);
         }
         Ok(responses)
+    }
+
+    /// See [`History::record_query_outcome`].
+    pub(crate) fn record_query_outcome(&self, action: Action) {
+        self.history.record_query_outcome(action);
     }
 
     /// The results of this node's handlers for the queries of members.

@@ -27,6 +27,14 @@ impl History {
         state.add_action(entry);
     }
 
+    /// Records how a rolling query has ended on the member `action.name`, and tells the other members.
+    pub(crate) fn record_query_outcome(&self, mut action: Action) {
+        let mut state = self.state();
+        action.sender = Some(state.local.to_string());
+        let entry = Entry::of_query_outcome(&state.local, action);
+        state.add_action(entry);
+    }
+
     /// `changed` has a line for each setting. Every client may read them.
     pub(crate) fn record_reload(&self, changed: &[String], is_rejected: bool) {
         let changes = changed.join("; ");

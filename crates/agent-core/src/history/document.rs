@@ -29,7 +29,7 @@ struct EntryDocument {
     /// `joined`, `restarted`, `unreachable`, `reachable`, `flapping`, `failed`, `left`, `forced-out`, `removed`,
     /// `excluded`, `check-failing`, `check-passing`, `drained`, `undrained` or `stalled`. For a service: `service-registered`,
     /// `service-deregistered`, `service-failing`, `service-passing`, `service-drained` or `service-undrained`. For a
-    /// site: `site-lost` or `site-returned`. For an action: `query`, `event`, `weight-changed`, `reloaded`,
+    /// site: `site-lost` or `site-returned`. For an action: `deploy`, `query`, `event`, `weight-changed`, `reloaded`,
     /// `reload-rejected`, `values-changed`, `role-changed`, `invited`, `revoked` or `key-rotated`.
     change: String,
     /// For a change of the member's state: `joined`, `answered`, `flapping`, `silent`, `refused`, `reported`, `left`,

@@ -409,6 +409,7 @@ impl History {
 
         let mut entries = self.select(&|entry| is_wanted(entry) || entry.action.is_some());
         merge_observations(&mut entries);
+        entries.iter_mut().for_each(Entry::move_to_recipient);
         entries.retain(is_wanted);
         sort(&mut entries);
         entries

@@ -7,7 +7,7 @@ use serfdom::{Condition, Member, Name};
 use serfdom_client::Text;
 use serfdom_client::message::{HistoryEntry, MemberState};
 use serfdom_discovery::health::{failing_checks, is_drained};
-use serfdom_discovery::history::entry::Entry;
+use serfdom_discovery::history::entry::{DEPLOY, Entry};
 use serfdom_support::text::printable;
 
 use super::CheckErrors;
@@ -16,8 +16,8 @@ pub(super) fn entry_record(entry: &Entry, errors: CheckErrors) -> HistoryEntry {
     let mut record = HistoryEntry::default();
     record.time = time_text(entry.time);
     record.node = name_text(&entry.subject.node);
-    record.change = entry.change.as_str().into();
-    record.cause = entry.cause.as_deref().map(Text::from);
+    record.change = if entry.is_deploy() { DEPLOY } else { entry.change.as_str() }.into();
+    record.cause = entry.cause.as_deref().filter(|_| !entry.is_deploy()).map(Text::from);
     record.reporter = entry.reporter.as_ref().map(name_text);
     record.service = entry.service.as_ref().map(name_text);
     record.service_id = entry.subject.service_id.as_ref().map(name_text);
@@ -32,7 +32,10 @@ pub(super) fn entry_record(entry: &Entry, errors: CheckErrors) -> HistoryEntry {
         CheckErrors::Omitted => None,
     };
     let action = entry.action.as_deref();
-    let phrase = action.map(|action| printable(&action.phrase(entry.change, entry.topic)));
+    let phrase = action.map(|action| match entry.is_deploy() {
+        true => printable(&action.text),
+        false => printable(&action.phrase(entry.change, entry.topic)),
+    });
     let reason = phrase.as_deref().or(error).unwrap_or(&entry.reason);
 
     record.sender = action.and_then(|action| action.sender.as_deref()).map(Text::from);

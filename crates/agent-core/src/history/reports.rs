@@ -28,7 +28,9 @@ const WRITE_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize, Serialize)]
 struct Report {
-    change: Change,
+    /// `None` for the outcome of a rolling query. Older agents skip such a record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    change: Option<Change>,
     action: Action,
 }
 
@@ -95,10 +97,13 @@ fn decode(node: &Name, state: &AnnouncedState, record: &[u8]) -> Option<Entry> {
     let Report { change, mut action } = serde_json::from_slice(record).ok()?;
     (action.payload, action.keys) = (None, KeySummary::default());
     // Only a weight is set for another member.
-    if change != Change::WeightChanged {
+    if change != Some(Change::WeightChanged) {
         action.sender = Some(node.to_string());
     }
 
+    let Some(change) = change else {
+        return state.may_send_queries().then(|| Entry::of_query_outcome(node, action));
+    };
     let is_allowed = match (change, &action.name) {
         (Change::Query, Some(name)) => state.allows(Right::Query, name),
         (Change::Event, Some(name)) => state.allows(Right::Event, name),
@@ -123,11 +128,9 @@ impl State {
         let is_own = |entry: &&Entry| {
             announced_topic(entry.change) == Some(entry.topic) && entry.subject.node == local
         };
-        let own = self
-            .queues
-            .entries()
-            .filter(is_own)
-            .filter_map(|entry| Some((entry.change, entry.action.as_deref()?)));
+        let own = self.queues.entries().filter(is_own).filter_map(|entry| {
+            Some(((!entry.is_deploy()).then_some(entry.change), entry.action.as_deref()?))
+        });
         let mut recent: Vec<_> = own.filter(|(_, action)| age(action) < LIFETIME).collect();
         sort_by_key(&mut recent, |(_, action)| age(action));
         if let Some((_, latest)) = recent.first() {

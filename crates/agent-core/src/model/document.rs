@@ -2,6 +2,7 @@
 
 use serfdom::proto::vec_map::VecMap;
 use serfdom_client::remote::services::{CheckDocument, InstanceDocument, ServiceDocument};
+use serfdom_discovery::deploy::Deployment;
 use serfdom_discovery::instance::Instance;
 use serfdom_discovery::service::CheckResult;
 
@@ -44,6 +45,10 @@ pub(crate) fn instance_document(instance: &Instance<'_>) -> InstanceDocument {
     document.status = instance.status().as_str().to_owned();
     document.available = instance.is_available();
     document.checks = node_checks.chain(own_checks).collect();
+    if let Some(deployment) = Deployment::of(service) {
+        document.version = deployment.version().map(str::to_owned);
+        document.deploy = Some(deployment.stage.as_str().to_owned());
+    }
     document
 }
 

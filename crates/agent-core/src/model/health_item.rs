@@ -2,6 +2,7 @@
 
 use serfdom_client::remote::health::HealthStatus::{Drained, Failing, Passing};
 use serfdom_client::remote::health::{HealthItem, HealthStatus};
+use serfdom_discovery::deploy::{Deployment, Stage};
 use serfdom_discovery::health::Verdict;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::service::{CheckResult, Service};
@@ -24,6 +25,7 @@ fn service_items(mut subject: HealthItem, service: &Service) -> Vec<HealthItem> 
     subject.service = Some(service.name.to_string());
     subject.service_id = Some(service.id.to_string());
     subject.weight_override = service.details().weight_override;
+    subject.is_held = Deployment::of(service).is_some_and(|deployment| deployment.stage != Stage::Running);
 
     let mut items = problem_items(&subject, service.verdict(), &service.details().drain_reason);
     items.extend(service.checks.iter().map(|check| check_item(&subject, check)));

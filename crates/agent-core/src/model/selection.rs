@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::services::{GroupDocument, InstanceDocument, Selection, ServiceDocument};
 use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::deploy::Plans;
 use serfdom_discovery::instance::Instance;
 use serfdom_discovery::locality::Locality;
 use serfdom_discovery::node::Node;
@@ -71,6 +72,17 @@ pub(crate) fn selected_groups(selection: &Selection, catalog: &Catalog) -> Vec<G
 /// The selected services, sorted by name.
 pub fn selected_services(selection: &Selection, catalog: &Catalog) -> Vec<ServiceDocument> {
     service_documents(&selected_on(selection, catalog, |_| true))
+}
+
+/// Adds the version and the minimum to each service.
+pub fn with_plans(mut services: Vec<ServiceDocument>, plans: &Plans) -> Vec<ServiceDocument> {
+    for service in &mut services {
+        if let Some(plan) = plans.get(&service.name) {
+            service.version = plan.release.as_ref().map(|release| release.version.clone());
+            service.minimum = Some(plan.minimum).filter(|minimum| *minimum > 0);
+        }
+    }
+    services
 }
 
 /// The selected instances, sorted by member.

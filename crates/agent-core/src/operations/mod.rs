@@ -5,6 +5,7 @@ pub mod access;
 mod admin;
 pub mod agent;
 pub mod call;
+mod deploys;
 pub mod entrance;
 pub mod error;
 pub mod events;

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use serfdom::internal::rotation::participant;
 use serfdom::internal::rotation::participant::{Order, Rejection};
-use serfdom::internal::{authorize_call, split};
+use serfdom::internal::{authorize_call, authorize_role, split};
 use serfdom::trust::{Right, TrustError};
 use serfdom::{Events, Request};
+use serfdom_client::remote::deploys::{Failure, Progress, ServiceRelease, check_version};
 use serfdom_client::remote::maintenance::{ErrorKind, MaintenanceError};
 use serfdom_client::remote::queries::Watch;
 use serfdom_client::remote::wire::{
@@ -33,6 +34,7 @@ enum PeerCall {
     Reload,
     Drain(MemberDrain),
     SetWeight(MemberWeight),
+    Install(ServiceRelease),
 
     /// Keeps the result of the caller's next query.
     WatchQuery(WatchRequest),
@@ -75,6 +77,7 @@ impl PeerCall {
             name::MAINTENANCE_RELOAD => Self::Reload,
             name::MAINTENANCE_DRAIN => Self::Drain(decode(body)?),
             name::MAINTENANCE_WEIGHT => Self::SetWeight(decode(body)?),
+            name::DEPLOYS_INSTALL => Self::Install(decode(body)?),
 
             name::QUERIES_WATCH => Self::WatchQuery(decode(body)?),
             name::QUERIES_PROGRESS => Self::QueryProgress(decode(body)?),
@@ -98,6 +101,9 @@ impl PeerCall {
             Self::Restart(_) | Self::Reload | Self::Drain(_) | Self::SetWeight(_) => {
                 authorize_call(core.node(), request, Some(Right::Maintain))
             }
+            Self::Install(install) => authorize_role(core.node(), request, |role| {
+                role.require(Right::Deploy, install.service.as_bytes())
+            }),
             // A watch has only the results of its sender's own query, which needs its right.
             Self::WatchQuery(_) | Self::QueryProgress(_) => Ok(()),
             Self::AgentStatus | Self::TestAvailability | Self::RecordsDigest => Ok(()),
@@ -133,6 +139,9 @@ async fn execute(core: &Core, request: &Request) -> Result<Vec<u8>, PeerCallFail
         ) => {
             return Ok(encode(&Err::<(), _>(MaintenanceError::new(ErrorKind::Disabled, error))));
         }
+        (Err(error), PeerCall::Install(_)) => {
+            return Ok(encode(&Progress::Failed(Failure::new(error.to_string()))));
+        }
         (result, _) => result?,
     }
 
@@ -150,6 +159,12 @@ async fn execute(core: &Core, request: &Request) -> Result<Vec<u8>, PeerCallFail
         PeerCall::Reload => encode(&core.reload_for_peer(&request.from).await),
         PeerCall::Drain(drain) => encode(&core.drain_for_peer(&request.from, &drain).await),
         PeerCall::SetWeight(change) => encode(&core.set_weight_for_peer(&request.from, &change).await),
+        PeerCall::Install(ServiceRelease { service, release }) => {
+            encode(&match check_version(&release.version) {
+                Ok(()) => core.local().install(&service, &release),
+                Err(error) => Progress::Failed(Failure::new(error.to_string())),
+            })
+        }
 
         PeerCall::WatchQuery(query) => {
             let id = core.query_results().watch(&request.from, &query.name, &query.payload);

@@ -42,9 +42,12 @@ impl Execute for QueryProgress {
     }
 }
 
-/// A deploy needs this, so any right for queries can run the checks of any member.
+/// A deploy needs this, so any right for queries or deploys can run the checks of any member.
 impl Execute for TestMember {
     fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
+        if access.token().is_some_and(|token| token.may_deploy()) {
+            return Ok(());
+        }
         Ok(access.require(Need::AnyPattern(Right::Query))?)
     }
 
@@ -77,7 +80,7 @@ impl Execute for ChooseForJob {
 }
 
 /// Passes a call to its member.
-async fn relay<R: DeserializeOwned>(
+pub(super) async fn relay<R: DeserializeOwned>(
     core: &Core,
     name: &str,
     request: MemberCall<impl Serialize>,

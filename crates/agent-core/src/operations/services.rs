@@ -22,7 +22,7 @@ use crate::core::catalog::Incomplete;
 use crate::core::instance_watch::{INCOMPLETE_INTERVAL, InstanceWatch};
 use crate::model::document::instance_document;
 use crate::model::selection::{
-    AnnouncedNames, Errors, require_known, selected_groups, selected_instances, selected_services,
+    AnnouncedNames, Errors, require_known, selected_groups, selected_instances, selected_services, with_plans,
 };
 use crate::operations::access::Access;
 
@@ -39,7 +39,10 @@ impl Execute for ListServices {
     }
 
     async fn execute(caller: Caller, selection: Self::Request) -> Outcome<Self::Response> {
-        read(&caller.core, selection, |selection, catalog| Ok(selected_services(selection, catalog))).await
+        let services =
+            read(&caller.core, selection, |selection, catalog| Ok(selected_services(selection, catalog)))
+                .await?;
+        Ok(with_plans(services, &caller.core.plans()))
     }
 }
 

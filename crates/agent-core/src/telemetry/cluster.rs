@@ -36,6 +36,7 @@ pub(crate) struct ClusterView {
     /// Errors are first.
     pub(super) problems: Vec<Problem>,
     pub(super) services: Vec<ServiceCount>,
+    pub(super) minimums: Vec<(String, usize)>,
     /// The number of services with an instance, also beyond [`SERVICES_MAX`].
     pub(super) service_total: Option<usize>,
     pub(super) members_digest: Option<u64>,
@@ -62,6 +63,10 @@ impl ClusterView {
                 .then_some(values_digest & DIGEST_MASK),
             ..Self::default()
         };
+        if facts.knowledge.services.is_whole() {
+            let minimums = facts.plans.iter().map(|(name, plan)| (name.clone(), plan.minimum));
+            view.minimums = minimums.filter(|(_, minimum)| *minimum > 0).take(SERVICES_MAX).collect();
+        }
         for (member, outages) in flapping(&facts.history, facts.now) {
             view.add_flapping(member.to_string(), outages);
         }

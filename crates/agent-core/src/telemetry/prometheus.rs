@@ -75,6 +75,8 @@ fn table(p: &mut Page, reading: &Reading, cluster: &ClusterView) {
         .by("service", cluster.services.iter().map(|service| (&service.name, service.available)));
     p.gauge("serf_service_standby_instances", "Instances of a service that have the weight 0.")
         .by("service", cluster.services.iter().map(|service| (&service.name, service.standby)));
+    p.gauge("serf_service_minimum_instances", "Instances of a service that should be available, if an operator has set that.")
+        .by("service", cluster.minimums.iter().map(|(name, minimum)| (name, *minimum)));
 
     // Agreement
     p.gauge("serf_members_digest", "Equal on agents that list the same members as alive.")

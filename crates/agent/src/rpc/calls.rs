@@ -18,7 +18,7 @@ use serfdom_agent_core::operations::templates::{Ask, AwaitChange, BeginRendering
 use serfdom_agent_core::operations::values::Decide;
 use serfdom_client::remote::wire::{NextRequest, OpenRequest, name};
 use serfdom_client::remote::{
-    Call, health, keys, maintenance, problems, queries, reload, services, trust, values,
+    Call, deploys, health, keys, maintenance, problems, queries, reload, services, trust, values,
 };
 use serfdom_support::task::unblock;
 use serfdom_templates::reporter::ReportTemplate;
@@ -54,6 +54,12 @@ const ROUTES: &[Route] = &[
     ordered::<reload::ReloadMember>(),
     ordered::<queries::CheckMessage>(),
     ordered::<queries::ChooseForJob>(),
+    ordered::<deploys::GetPlan>(),
+    ordered::<deploys::CheckDeploy>(),
+    waiting::<deploys::Install>(),
+    ordered::<deploys::FinishDeploy>(),
+    ordered::<deploys::SetMinimum>(),
+    ordered::<deploys::RecordOutcome>(),
     ordered::<keys::RotateKey>(),
     ordered::<keys::WaitForRotation>(),
     ordered::<maintenance::MemberStatus>(),

@@ -43,7 +43,7 @@ pub(crate) const COMMAND: Command = Command {
         `service-passing`, `service-drained` or `service-undrained`, and the entry includes `service` and \
         `service_id`. For a site, it is `site-lost` or `site-returned`, and the entry includes `site` and \
         `members`. Entries for checks include `check`, and stalls include `seconds`.\n\
-        For an action, `change` is `query`, `event`, `weight-changed`, `reloaded`, `reload-rejected`, \
+        For an action, `change` is `query`, `event`, `deploy`, `weight-changed`, `reloaded`, `reload-rejected`, \
         `values-changed`, `role-changed`, `invited`, `revoked` or `key-rotated`, and `sender` names the \
         member that it came from, if that is known.\n\
         `reason` is meant for people, so its wording may change. For a failing check, it holds the error.\n\

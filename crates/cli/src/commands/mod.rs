@@ -8,6 +8,7 @@ mod completion;
 mod connect;
 mod containers;
 mod demo;
+mod deploy;
 mod doctor;
 mod drain;
 mod event;
@@ -35,6 +36,7 @@ mod reload;
 mod render;
 mod restart;
 mod revoke;
+mod rolling;
 mod rtt;
 mod selector;
 mod services;
@@ -75,6 +77,7 @@ pub(crate) const COMMANDS: &[&Command] = &[
     &completion::COMMAND,
     &containers::COMMAND,
     &demo::COMMAND,
+    &deploy::COMMAND,
     &doctor::COMMAND,
     &drain::COMMAND,
     &event::COMMAND,

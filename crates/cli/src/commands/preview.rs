@@ -14,6 +14,8 @@ pub(super) struct Preview {
     pub(super) batches: Vec<Vec<String>>,
     /// The reason for each member that would be left out.
     pub(super) skipped: BTreeMap<String, String>,
+    /// Whether the command would stop before its end.
+    pub(super) is_blocked: bool,
 }
 
 impl Preview {

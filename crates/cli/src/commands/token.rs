@@ -27,19 +27,20 @@ pub(crate) const COMMAND: Command = Command {
              and weights.",
         ),
         Flag::list("event", "PATTERN").help("Allow sending matching events."),
-        Flag::list("query", "PATTERN").help("Allow sending matching queries, including as rolling deploys."),
+        Flag::list("query", "PATTERN").help("Allow sending matching queries, also with -at-a-time."),
+        Flag::list("deploy", "PATTERN").help("Allow deploying matching services, and setting their minimum."),
         Flag::list("value", "PATTERN").help("Allow reading, writing and deleting matching keys."),
         Flag::list("read-value", "PATTERN").help("Allow reading matching keys."),
         FORMAT,
     ],
     document: r#"{"secret": "serf_pQGwGlFAbqpQrsPNnTbVz5FNR0cjxOIBH3V9VFOySEg",
- "entry": {"name": "ci", "sha256": "HEX", "query": ["deploy"]}}"#,
+ "entry": {"name": "ci", "sha256": "HEX", "deploy": ["web"]}}"#,
     failure: "The name or a pattern is invalid, or the system could not provide random data.",
     examples: &[
         ("serf token prometheus", "Create a token that can only read members, services and metrics."),
         (
-            "serf token ci -query=deploy -value='app/*'",
-            "Create a token that can deploy, and write keys under app/.",
+            "serf token ci -deploy=web -value='app/*'",
+            "Create a token that can deploy web, and write keys under app/.",
         ),
     ],
     run,
@@ -47,10 +48,11 @@ pub(crate) const COMMAND: Command = Command {
 };
 
 /// The flags, each with its key in the entry.
-const RIGHTS: [(&str, &str); 5] = [
+const RIGHTS: [(&str, &str); 6] = [
     ("service", "service"),
     ("event", "event"),
     ("query", "query"),
+    ("deploy", "deploy"),
     ("value", "value"),
     ("read-value", "read_value"),
 ];

@@ -31,6 +31,9 @@ pub struct HealthItem {
     /// The weight that an operator has set for the service. With 0, the service has an item for a drain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weight_override: Option<u16>,
+    /// Whether a deploy keeps the service out of rotation. It then has an item for a drain.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
     /// The name of the check. `None` for a drain, and for a service without checks.
     pub check: Option<String>,
     /// `passing`, `warning`, `failing` or `drained`.

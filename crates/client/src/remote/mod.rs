@@ -46,6 +46,8 @@ mod verdict;
 
 // The agent shares the hidden items. Other programs have no use for them.
 #[doc(hidden)]
+pub mod deploys;
+#[doc(hidden)]
 pub mod duration_text;
 #[doc(hidden)]
 pub mod problems;

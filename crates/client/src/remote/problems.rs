@@ -120,6 +120,9 @@ impl Problem {
             (None, Some(check)) => checks::Fault::CheckFailing { check, node },
             (Some(service), Some(check)) => checks::Fault::ServiceFailing { check, service, node },
             (None, None) => checks::Fault::Drained { node },
+            (Some(service), None) if item.is_held => {
+                checks::Fault::Held { word: shell_argument(&service, "NAME").to_owned(), service }
+            }
             (Some(service), None) if item.weight_override == Some(0) => {
                 checks::Fault::Standby { service, id, node }
             }

@@ -12,6 +12,13 @@ pub use serfdom_discovery::maintenance::{MemberDrain, MemberWeight};
 pub mod name {
     pub const AGENT_RELOAD: &str = "agent-reload";
 
+    pub const DEPLOYS_PLAN: &str = "deploys-plan";
+    pub const DEPLOYS_CHECK: &str = "deploys-check";
+    pub const DEPLOYS_INSTALL: &str = "deploys-install";
+    pub const DEPLOYS_FINISH: &str = "deploys-finish";
+    pub const DEPLOYS_MINIMUM: &str = "deploys-minimum";
+    pub const DEPLOYS_RECORD: &str = "deploys-record";
+
     pub const HEALTH_MEMBER: &str = "health-member";
     pub const HEALTH_PROBLEMS: &str = "health-problems";
     pub const HEALTH_COMPLETE_PROBLEMS: &str = "health-complete-problems";

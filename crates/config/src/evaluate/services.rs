@@ -48,8 +48,17 @@ pub(super) fn evaluate(
     files: Definitions,
     node_checks: &[Check],
     node: &serf::Config,
+    has_data_dir: bool,
 ) -> Vec<Definition> {
     let mut written = native(collector);
+    for (place, service) in &written {
+        if !has_data_dir && matches!(service, Written::Native(settings) if settings.deploy.is_some()) {
+            place.reject(
+                collector,
+                "'deploy' needs a 'data_dir', where the agent remembers the installed version",
+            );
+        }
+    }
     for (location, service) in files.services {
         written.push((Place::ConsulFile(location), Written::Consul(service)));
     }

@@ -8,6 +8,7 @@ use serfdom_proto::swim::Name;
 use serfdom_proto::vec_map::VecMap;
 
 use super::Catalog;
+use crate::deploy::Deployment;
 use crate::instance::Instance;
 use crate::names::stable_hash;
 use crate::node::Node;
@@ -23,6 +24,19 @@ pub struct Survey {
     pub affected: Vec<Arc<Node>>,
     /// The services that other machines are told to reach at a loopback address, each with one such member and that address.
     pub loopback: VecMap<String, (Name, String)>,
+    /// The instances with a `deploy` command on live members, by the name of their service.
+    pub deployed: VecMap<String, Vec<Deployed>>,
+    /// The services that a canary has left with this weight.
+    pub leftover_weights: VecMap<String, u16>,
+}
+
+#[derive(Debug)]
+pub struct Deployed {
+    pub node: Name,
+    pub id: String,
+    pub deployment: Deployment,
+    /// Why it is out of rotation.
+    pub reason: String,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,6 +56,7 @@ impl Survey {
         let has_several_machines = addresses.next().is_some_and(|first| addresses.any(|ip| ip != first));
 
         let mut counts = BTreeMap::<&str, Count>::new();
+        let mut weighted = VecMap::<String, Vec<&Service>>::new();
         for instance @ Instance { node, service, .. } in catalog.instances(|_, _| true) {
             let count = counts.entry(&service.name).or_default();
             count.instances += 1;
@@ -50,6 +65,19 @@ impl Survey {
 
             if instance.is_in_service() {
                 survey.digest = survey.digest.wrapping_add(hash(&instance));
+            }
+            if let Some(deployment) = Deployment::of(service).filter(|_| node.is_alive()) {
+                let (node, id, reason) =
+                    (node.id.clone(), service.id.to_string(), service.details().drain_reason.clone());
+                survey.deployed.entry(service.lower_name()).or_default().push(Deployed {
+                    node,
+                    id,
+                    deployment,
+                    reason,
+                });
+            }
+            if service.details().weight_override.is_some() {
+                weighted.entry(service.lower_name()).or_default();
             }
             if has_several_machines && is_on_loopback(service) && is_on_network(node) {
                 let place = || (node.id.clone(), service.address_text());
@@ -64,10 +92,30 @@ impl Survey {
             count.standby += standby;
         }
 
+        if !weighted.is_empty() {
+            for Instance { service, .. } in catalog.instances(|_, _| true) {
+                if let Some(all) = weighted.get_mut(&service.lower_name()) {
+                    all.push(service);
+                }
+            }
+        }
+        let leftovers = weighted.into_iter().filter_map(|(name, all)| Some((name, leftover_weight(&all)?)));
+        survey.leftover_weights = leftovers.collect();
+
         let nodes = catalog.slots().iter().filter_map(|&slot| catalog.at(slot));
         survey.affected = nodes.filter(|node| node.is_alive() && node.is_affected()).cloned().collect();
         survey
     }
+}
+
+/// A canary has tags or a weight of its own, and leaves the same weight on the others. One large machine is no such case.
+fn leftover_weight(instances: &[&Service]) -> Option<u16> {
+    let weights = Vec::from_iter(instances.iter().filter_map(|it| it.details().weight_override));
+    let weight = *weights.first().filter(|weight| **weight > 1)?;
+
+    let are_alike = weights.iter().all(|other| *other == weight)
+        && instances.iter().all(|it| it.tags == instances[0].tags);
+    (are_alike && weights.len() >= instances.len().min(2)).then_some(weight)
 }
 
 fn hash(instance @ Instance { node, service, .. }: &Instance<'_>) -> u64 {

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serfdom_proto::text::{logged_name, printable};
 
 use crate::check::service::{Kind, OnRegistration, Origin, ServiceCheck};
+use crate::deploy;
 use crate::service::{InvalidService, Service};
 
 /// Maximum number of checks of a service. Each one takes a task, and room in the member state.
@@ -64,6 +65,11 @@ pub trait Formats: Send + Sync {
 
     /// Adds, replaces or removes the check with this ID in a registered [`Source::Consul`].
     fn edit(&self, service: &Json, id: &str, check: Option<&Json>) -> Result<Definition, InvalidDefinition>;
+
+    /// The `deploy` setting of a service, if it has one.
+    fn deploy(&self, _: &Definition) -> Option<deploy::Settings> {
+        None
+    }
 }
 
 /// What is wrong with a service, and what to do.

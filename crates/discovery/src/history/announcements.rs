@@ -8,8 +8,11 @@ use serfdom_proto::swim::Name;
 use serfdom_proto::vec_map::{VecMap, VecSet};
 
 use super::action::Action;
-use super::entry::{Change, Entry, OF_ALL_SERVICES, Topic, shortened, shortened_error, shortened_reason};
+use super::entry::{
+    Change, DEPLOY, Entry, OF_ALL_SERVICES, Topic, shortened, shortened_error, shortened_reason,
+};
 use super::restored::RestoredServices;
+use crate::deploy::{Deployment, Stage};
 use crate::service::announcement::{AnnouncedState, Announcement};
 use crate::service::{CheckResult, Service};
 
@@ -93,7 +96,12 @@ pub fn compare(
         let key = |check: &Name| CheckKey { service_id: service.id.clone(), name: check.to_string().into() };
         failing.extend(recorded.failing.iter().map(key));
         entries.extend(check_entries(node, service, &mut failing));
-        entries.extend(drain_entry(node, old.and_then(drain_reason).or(recorded.drain_reason), service));
+        let outcome = old.and_then(|old| deploy_entry(node, old, service));
+        // The reason of a failed deploy needs no second entry.
+        if !(outcome.is_some() && service.is_drained && old.is_some_and(|old| old.is_drained)) {
+            entries.extend(drain_entry(node, old.and_then(drain_reason).or(recorded.drain_reason), service));
+        }
+        entries.extend(outcome);
     }
     for service in removed.into_values() {
         take_failing(&mut failing, service);
@@ -133,6 +141,19 @@ fn weight_entry(node: &Name, old: &Service, new: &Service) -> Option<Entry> {
         Topic::Observed,
         Action::of_weight(old.listed_weight(), new),
     ))
+}
+
+fn deploy_entry(node: &Name, old: &Service, new: &Service) -> Option<Entry> {
+    let (before, after) = (Deployment::of(old)?, Deployment::of(new)?);
+    let was_installed =
+        matches!(before.stage, Stage::Running | Stage::Waiting) && before.version() == after.version();
+    let reason = match after.stage {
+        Stage::Running if !was_installed => format!("deployed {}", after.version()?),
+        Stage::Failed if before != after => drain_reason(new)?,
+        _ => return None,
+    };
+    let entry = Entry::of_service(node, new, Change::Query, Topic::Query);
+    Some(Entry { cause: Some(DEPLOY.into()), reason: reason.into(), ..entry })
 }
 
 /// Removes the checks of a service from `failing`, and returns them.

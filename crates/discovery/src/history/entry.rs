@@ -20,6 +20,10 @@ pub const RETURN_AFTER_LEAVE: &str = "returned after a leave";
 /// The reason for the failure of one of Consul's checks of the node.
 pub const OF_ALL_SERVICES: &str = "check of all services";
 
+/// The [cause](Entry::cause) that marks the outcome of a deploy. Such an entry is kept as a query, which older releases
+/// can read.
+pub const DEPLOY: &str = "deploy";
+
 /// One change.
 #[derive(Clone, Debug)]
 pub struct Entry {
@@ -330,6 +334,24 @@ impl Entry {
         entry.subject.service_id = Some(service.id.as_str().into());
         entry.service = Some(service.name.as_str().into());
         entry
+    }
+
+    /// The outcome of a rolling query on a member, as the sender reports it. `action.name` is that member.
+    pub fn of_query_outcome(sender: &Name, action: Action) -> Self {
+        Self { cause: Some(DEPLOY.into()), ..Self::of_action(sender, Change::Query, Topic::Query, action) }
+    }
+
+    pub fn is_deploy(&self) -> bool {
+        self.cause.as_deref() == Some(DEPLOY)
+    }
+
+    /// Lists an entry of [`Self::of_query_outcome`] under the member and the service that it is about.
+    pub fn move_to_recipient(&mut self) {
+        if self.is_deploy()
+            && let Some(Action { name: Some(member), service, .. }) = self.action.as_deref()
+        {
+            (self.subject.node, self.service) = (member.as_str().into(), service.as_deref().map(Name::from));
+        }
     }
 
     /// A stall that has just ended.

@@ -23,7 +23,9 @@ pub fn announced_topic(change: Change) -> Option<Topic> {
 /// Removes the observations that their senders have reported too. A report takes over the payload.
 pub fn merge_observations(entries: &mut Vec<Entry>) {
     let mut observations: Vec<_> = entries.extract_if(.., |entry| entry.topic == Topic::Observed).collect();
-    let is_report = |entry: &&mut Entry| matches!(entry.topic, Topic::Query | Topic::Event | Topic::Weight);
+    let is_report = |entry: &&mut Entry| {
+        matches!(entry.topic, Topic::Query | Topic::Event | Topic::Weight) && !entry.is_deploy()
+    };
     let mut reports: Vec<_> = entries.iter_mut().filter(is_report).collect();
 
     observations.retain(|observation| {

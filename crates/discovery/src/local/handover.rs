@@ -4,6 +4,7 @@
 //! relative: no report can arrive between the two agents, so no clock runs there.
 
 use std::collections::BTreeMap;
+use std::ops::Not;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -72,6 +73,9 @@ pub(super) struct HandedService {
     pub(super) is_registered: bool,
     pub(super) weight: Option<u16>,
     pub(super) is_drained: bool,
+    /// Whether a deploy kept it out of rotation.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(super) is_held: bool,
     pub(super) drain_reason: String,
     /// By name.
     pub(super) checks: BTreeMap<String, HandedCheck>,

@@ -5,6 +5,7 @@ use serfdom_proto::vec_map::{VecMap, VecSet};
 
 use super::facts::Facts;
 use super::problem::{Problem, faults};
+use crate::deploy::{Deployment, Stage};
 use crate::history::entry::{Change, Entry, Subject};
 use crate::history::flaps::{FLAP_WINDOW, OUTAGES_MIN};
 use crate::node::Node;
@@ -29,11 +30,13 @@ faults! {
         "Look for a crash loop; `serf history {node}` has the times and the errors.";
     /// A member is drained. Only `serf status` and the doctor mention that.
     Warning "drained": Drained { node: String } "It is drained.", "Run `serf drain -node={node} off` to put it back.";
-    /// The same for one of its services, or for one with the weight 0.
+    /// The same for one of its services, for one with the weight 0, and for one that a deploy keeps out.
     Warning "service-drained": ServiceDrained { service: String, id: String, node: String }
         "Its service '{service}' is drained.", "Run `serf drain -node={node} -service={id} off` to put it back.";
     Standby { service: String, id: String, node: String } "Its service '{service}' is on standby, with the weight 0.",
         "When it should get traffic, run `serf services weight -node={node} {id} reset`.";
+    Held { service: String, word: String } "A deploy keeps its service '{service}' out of rotation.",
+        "`serf deploy {word}` shows what is left to do.";
 }
 
 /// Adds the error of a check or the reason of a drain to its problem. `label` is "Last error" or "Reason".
@@ -48,7 +51,10 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
     let mut problems = Vec::new();
     for node in &facts.affected {
         problems.extend(node.checks().filter_map(|check| failing(facts, node, None, &check)));
-        for service in &node.services {
+        // An application is expected to be down while its deploy runs, and a failed deploy is a problem of its own.
+        let is_held =
+            |service: &Service| Deployment::of(service).is_some_and(|it| it.stage != Stage::Running);
+        for service in node.services.iter().filter(|service| !is_held(service)) {
             problems
                 .extend(service.checks.iter().filter_map(|check| failing(facts, node, Some(service), check)));
         }

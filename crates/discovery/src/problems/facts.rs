@@ -11,6 +11,7 @@ use serfdom_proto::swim::{Instant, Name};
 use super::problem::Problem;
 use crate::catalog::Catalog;
 use crate::catalog::survey::Survey;
+use crate::deploy::Plans;
 use crate::health::HealthStatus;
 use crate::history::entry::{Entry, shortened};
 use crate::locality::Locality;
@@ -40,6 +41,7 @@ pub struct Facts {
 
     pub catalog: Arc<Catalog>,
     pub survey: Arc<Survey>,
+    pub plans: Plans,
     /// The live members with a failing check or a drain.
     pub affected: Vec<Arc<Node>>,
     /// The changes of members, services and checks, the oldest first.
@@ -98,6 +100,7 @@ impl Facts {
             locality: Arc::default(),
             lost_sites: Vec::new(),
             survey: Arc::default(),
+            plans: Plans::new(),
             affected: Vec::new(),
             history: Vec::new(),
             departure_lifetime: Duration::MAX,

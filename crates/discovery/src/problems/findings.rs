@@ -1,6 +1,7 @@
 //! Which problems each command shows. The exit codes of released commands depend on these lists.
 
 use super::checks::{CHECK_FAILING, SERVICE_FAILING};
+use super::deploys::{BELOW_MINIMUM, DEPLOY_FAILED, VERSION_OUTDATED};
 use super::machine::{self, ALONE, CLOCK_JUMP, OVERLOADED};
 use super::members::{FLAPPING, FOREIGN_VALUES, MEMBER_DOWN, WRONG_CLOCK};
 use super::problem::Problem;
@@ -11,7 +12,8 @@ use super::values::{self, VALUES_UNCONFIRMED, VALUES_UNKNOWN};
 
 /// Whether a problem is about whole services.
 pub fn is_about_services(code: &str) -> bool {
-    [SERVICES_UNKNOWN, SERVICE_UNAVAILABLE, SERVICE_GONE].contains(&code)
+    [SERVICES_UNKNOWN, SERVICE_UNAVAILABLE, SERVICE_GONE, BELOW_MINIMUM, DEPLOY_FAILED, VERSION_OUTDATED]
+        .contains(&code)
 }
 
 /// Whether `serf kv status` shows a problem. `is_own` is whether it is one of the agent itself.

@@ -7,6 +7,7 @@
 pub mod agent;
 pub mod announcement;
 pub mod checks;
+pub mod deploys;
 mod facts;
 pub mod findings;
 pub mod machine;
@@ -32,6 +33,7 @@ pub fn assess(facts: &Facts) -> Vec<Problem> {
         machine::assess,
         sites::assess,
         members::assess,
+        deploys::assess,
         services::assess,
         checks::assess,
         values::assess,

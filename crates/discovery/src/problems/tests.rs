@@ -6,6 +6,7 @@ use serfdom_proto::serf::{Certainty, Knowledge};
 use super::findings::is_finding;
 use super::*;
 use crate::catalog::survey::Survey;
+use crate::deploy::{META_KEY, Plan, Release};
 use crate::health::HealthStatus;
 use crate::history::entry::{Change, Entry, Topic};
 use crate::history::flaps::FLAP_WINDOW;
@@ -292,6 +293,7 @@ fn manual_has_the_current_codes() {
         sites::KINDS,
         members::KINDS,
         services::KINDS,
+        deploys::KINDS,
         checks::KINDS,
         values::KINDS,
         roles::KINDS,
@@ -321,4 +323,55 @@ fn manual_has_the_current_codes() {
             "diagnostics.md is stale: WRITE_DOCS=1 cargo test -p serfdom-discovery --lib manual"
         );
     }
+}
+
+/// Each instance of `web` as its weight from an operator, its tag and its deployment. Any of them can be `-`.
+fn with_instances(instances: &[[&str; 3]]) -> Facts {
+    let nodes = instances.iter().enumerate().map(|(at, [weight, tag, deployment])| {
+        let mut node = crate::testing::node(&format!("n{at} 10.0.0.{} alive | web 80", at + 1));
+        let service = std::sync::Arc::make_mut(&mut node.services[0]);
+        service.tags = [(*tag).into()].into();
+        service.meta =
+            std::collections::BTreeMap::from([(META_KEY.to_owned(), (*deployment).to_owned())]).into();
+        weight.parse().into_iter().for_each(|weight| service.override_weight(weight));
+        service.is_drained |= deployment.starts_with("failed");
+        node
+    });
+
+    let mut facts = cluster(&[]);
+    facts.catalog = crate::catalog::Catalog::of_nodes("a".into(), nodes, false);
+    facts.survey = Survey::of(&facts.catalog).into();
+    facts
+}
+
+#[test]
+fn versions_and_the_minimum_are_compared_with_the_plan() {
+    let judge = |other: &str, minimum| {
+        let mut facts = with_instances(&[["-", "-", "running v2 20"], ["-", "-", other]]);
+        let release = Some(Release { version: "v2".into(), order: 20 });
+        facts.plans.insert("web".into(), Plan { release, previous: None, minimum });
+        codes(&facts).join(" ")
+    };
+
+    assert_eq!(judge("running v2 15", 2), "");
+    assert_eq!(judge("running v1 10", 0), "version-outdated");
+    assert_eq!(judge("running", 0), "version-outdated");
+    assert_eq!(judge("running v3 30", 0), "deploy-unfinished");
+    assert_eq!(judge("failed v2 20", 1), "deploy-failed");
+    assert_eq!(judge("failed v3 30", 2), "deploy-failed below-minimum deploy-unfinished");
+}
+
+#[test]
+fn weights_are_left_over_only_once_the_canary_is_gone() {
+    let warns = |instances: &[[&str; 2]]| {
+        let instances = Vec::from_iter(instances.iter().map(|[weight, tag]| [*weight, *tag, "-"]));
+        codes(&with_instances(&instances)) == ["leftover-weights"]
+    };
+
+    assert!(warns(&[["19", "-"], ["19", "-"]]));
+    assert!(warns(&[["19", "-"], ["19", "-"], ["-", "-"]]));
+    assert!(!warns(&[["19", "-"], ["19", "-"], ["2", "-"]]));
+    assert!(!warns(&[["19", "-"], ["19", "-"], ["0", "green"]]));
+    assert!(!warns(&[["19", "blue"], ["19", "blue"], ["-", "green"]]));
+    assert!(!warns(&[["3", "-"], ["-", "-"]]));
 }

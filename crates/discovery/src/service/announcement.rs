@@ -95,6 +95,12 @@ impl AnnouncedState {
         self.role.as_ref().is_none_or(|role| role.allows(right, name.as_bytes()))
     }
 
+    pub fn may_send_queries(&self) -> bool {
+        let has_right =
+            |role: &Role| role.is_admin() || role.patterns().any(|(right, _)| right == Right::Query);
+        self.role.as_ref().is_none_or(has_right)
+    }
+
     /// The records of actions that an earlier state lacks, the oldest first.
     pub fn changed_actions(&self, before: Option<&Self>) -> Vec<&[u8]> {
         let number = part_of(ACTION_PREFIX);

@@ -12,6 +12,7 @@ use serfdom_proto::serf::{PROTOCOL_VERSION_MAX, Tags};
 use crate::check::service::{Kind, OnRegistration, Origin, ServiceCheck};
 use crate::check::{Check, Test};
 use crate::definition::{AddedCheck, Definition, Formats, InvalidDefinition, Json, Source, default_check_id};
+use crate::deploy;
 use crate::local::state::{LocalConfig, Reload};
 use crate::service::details::CheckDetails;
 use crate::service::{CheckStatus, Service};
@@ -26,6 +27,8 @@ struct ServiceText {
     name: String,
     port: u16,
     checks: Vec<CheckText>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deploy: Option<String>,
 }
 
 #[derive(Default, Deserialize, Serialize)]
@@ -82,6 +85,17 @@ pub fn consul_registration(name: &str, port: u16, checks: Value) -> Definition {
 }
 
 impl Formats for TestFormats {
+    fn deploy(&self, definition: &Definition) -> Option<deploy::Settings> {
+        let (Source::Native(json) | Source::Consul(json)) = &definition.source;
+        let run = json.decode::<ServiceText>().ok()?.deploy?;
+        Some(deploy::Settings {
+            run,
+            drain_time: 2 * SECOND,
+            timeout: 60 * SECOND,
+            health_timeout: 20 * SECOND,
+        })
+    }
+
     fn service(&self, source: &Source, origin: Origin) -> Result<Definition, InvalidDefinition> {
         let (Source::Native(json) | Source::Consul(json)) = source;
         let text: ServiceText = json.decode()?;

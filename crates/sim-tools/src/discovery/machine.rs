@@ -24,6 +24,7 @@ use serfdom_proto::serf::{Command, Event, Outcome, Tags, state};
 use serfdom_proto::swim::{CommandId, Instant, Name, Rng};
 use serfdom_sim::{NodeIndex, Sim};
 
+use super::application::{Application, SERVICE};
 use super::join_list::JoinList;
 
 /// A fault that a test plants in the agent, to show that a rule catches it.
@@ -34,6 +35,10 @@ pub(crate) enum Plant {
     DropsHandover,
     IgnoresRoles,
     OverlooksFailures,
+    IgnoresPlans,
+    RunsScriptEarly,
+    ForgetsFailedDeploy,
+    IgnoresMinimum,
 }
 
 pub(super) struct Machine {
@@ -42,6 +47,8 @@ pub(super) struct Machine {
     pub(super) plant: Option<Plant>,
     /// The IDs of the applications that are down. The empty ID stands for the check of the node.
     pub(super) broken: BTreeSet<String>,
+    /// `None` unless the machine has a service with a `deploy` command.
+    pub(super) application: Option<Application>,
     pub(super) disk: Disk,
     pub(super) agent: Option<Agent>,
 }
@@ -69,7 +76,15 @@ pub(super) struct Agent {
 
 impl Machine {
     pub(super) fn new(at: NodeIndex, rng: Rng, plant: Option<Plant>) -> Self {
-        Self { at, rng, plant, broken: BTreeSet::new(), disk: Disk::default(), agent: None }
+        Self {
+            at,
+            rng,
+            plant,
+            broken: BTreeSet::new(),
+            application: None,
+            disk: Disk::default(),
+            agent: None,
+        }
     }
 
     /// Starts the agent and its node.
@@ -86,8 +101,13 @@ impl Machine {
             report_age: self.disk.last_report.map(|time| now.since(time)),
             handover: handover.filter(|_| self.plant != Some(Plant::DropsHandover)),
         };
-        let config = LocalConfig { name: name.clone(), ..config(&json!({"checks": [{"name": "disk"}]})) };
+        let services = Vec::from_iter(self.application.as_ref().map(|_| Application::service()));
+        let settings = json!({"checks": [{"name": "disk"}], "services": services});
+        let config = LocalConfig { name: name.clone(), ..config(&settings) };
         let mut local = Local::new(&config, restored, &TestFormats, now);
+        if let Some(application) = &mut self.application {
+            application.start(&mut local, self.plant, now);
+        }
 
         let started = sim.start_with(self.at, |node| {
             node.tags = local.first_tags();
@@ -144,6 +164,14 @@ impl Machine {
     /// Does the work that is due.
     pub(super) fn work(&mut self, sim: &mut Sim) {
         let (now, Some(agent)) = (sim.now(), &mut self.agent) else { return };
+        if let Some(application) = &mut self.application {
+            let node = sim.node(self.at).expect("it runs");
+            application.work(&mut agent.local, node, self.disk.is_full, self.plant, &mut self.rng, now);
+            match application.is_up() {
+                true => self.broken.remove(SERVICE),
+                false => self.broken.insert(SERVICE.to_owned()),
+            };
+        }
         agent.test_applications(&self.broken, now);
 
         for (_, write) in Vec::from_iter(self.disk.writes.extract_if(.., |(end, _)| *end <= now)) {

@@ -1,7 +1,9 @@
 //! Clients change services while applications fail, disks fill up, the network splits and machines lose power.
 //! `README.md` lists the rules.
 
+mod application;
 mod client;
+pub(crate) mod deploys;
 mod join_list;
 mod judgement;
 mod machine;

@@ -7,12 +7,14 @@
 //! | `shared` | `Local` behind a mutex, so that clients read it without a wait |
 //! | `files` | reads and writes the files |
 //! | `service_files` | `services.json` and its log |
+//! | `deploys` | `deploys.json`, and the scripts that install versions |
 //! | `unused` | renames a damaged or copied file |
 //! | `clone` | removes the registrations of another node whose disk was cloned |
 //! | `stored` | the formats of `services.json` and its log |
 
 mod attempts;
 pub mod clone;
+pub(crate) mod deploys;
 pub mod error;
 mod files;
 pub(crate) mod handle;

@@ -6,6 +6,7 @@ use serfdom::Tags;
 use serfdom_config::Config;
 use serfdom_config::service::AgentFormats;
 use serfdom_discovery::local::actions::{Action, CheckKey, Event};
+use serfdom_discovery::local::services::DeployJob;
 use serfdom_discovery::local::state::{Local, LocalConfig, Restored};
 use serfdom_proto::swim::Instant;
 use tokio::sync::{Notify, watch};
@@ -32,6 +33,7 @@ pub(super) struct Shared {
 /// The result of [`Shared::poll`].
 pub(super) struct Work {
     pub(super) actions: Vec<Action>,
+    pub(super) jobs: Vec<DeployJob>,
     /// The time of the next call, unless a change precedes it.
     pub(super) deadline: Option<time::Instant>,
 }
@@ -75,7 +77,11 @@ impl Shared {
         if !*self.has_results.borrow() {
             self.note_results(&local);
         }
-        Work { actions, deadline: local.next_deadline().map(|deadline| self.real_time(deadline)) }
+        Work {
+            actions,
+            jobs: local.take_deploy_jobs(),
+            deadline: local.next_deadline().map(|deadline| self.real_time(deadline)),
+        }
     }
 
     /// Waits for a change. One that has preceded the call counts too.

@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::attempts::Attempts;
+use super::deploys::{self, DeployFile};
 use super::error::{NoRoomForDrain, ReadError};
 use super::files::Files;
 use super::handle::LocalNode;
@@ -63,6 +64,7 @@ pub struct LocalTask {
 struct Worker {
     shared: Arc<Shared>,
     files: Arc<Files>,
+    deploy_file: Arc<DeployFile>,
     /// The task of each check that makes attempts.
     attempts: VecMap<CheckKey, JoinSet<()>>,
     /// The earliest time for the first attempt of the next check.
@@ -90,13 +92,16 @@ impl RestoredTags {
         let Self { mut files, tags, mut unused } = self;
         let awaits_results = handover.is_none();
         let stored = files.read_services(&mut unused)?;
+        let deploy_file = DeployFile::open(config.node.data_dir.as_deref(), &mut unused)?;
         let restored =
             Restored { files: files.targets(), tags, stored, report_age: files.read_report_age(), handover };
 
         let shared = Arc::new(Shared::new(config, restored, telemetry, history));
+        shared.change(|local, now| local.restore_deploys(deploy_file.records(), now));
         let mut worker = Worker {
             shared,
             files: Arc::new(files),
+            deploy_file: Arc::new(deploy_file),
             attempts: VecMap::new(),
             next_start: Instant::now(),
             agent_answers: watch::Sender::new(false),
@@ -153,6 +158,7 @@ impl StartingNode {
         let files = worker.files.clone();
         let node = LocalNode::new(worker.shared.clone(), files.clone(), serf.clone(), receiver);
         let mut task = JoinSet::new();
+        task.spawn(deploys::follow_plans(worker.shared.clone(), serf.clone()));
         task.spawn(worker.run(serf.clone(), has_stopped_checks));
 
         // The node may be joining already, so its services do not wait for the disk.
@@ -173,14 +179,18 @@ impl LocalTask {
 impl Worker {
     async fn run(mut self, serf: Serf, has_stopped_checks: watch::Sender<bool>) {
         let mut writes = FuturesUnordered::new();
+        let mut deploy_jobs = FuturesUnordered::new();
         let mut is_ready = pin!(has_state(&serf));
         loop {
-            let Work { actions, deadline } = self.shared.poll();
+            let Work { actions, jobs, deadline } = self.shared.poll();
+            deploy_jobs.extend(jobs.into_iter().map(|job| deploys::run(job, self.deploy_file.clone())));
             for action in actions {
                 match action {
                     Action::StartCheck(key, check) => self.start_check(key, check, None, None),
                     Action::StopCheck(key) => _ = self.attempts.remove(&key),
                     Action::StopAllChecks => {
+                        // The next agent must not find a script of this one still running.
+                        deploy_jobs.clear();
                         self.stop_all_checks().await;
                         has_stopped_checks.send_replace(true);
                     }
@@ -194,6 +204,9 @@ impl Worker {
                     self.agent_answers.send_replace(true);
                 }
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
+                Some((id, result)) = deploy_jobs.next() => {
+                    self.shared.change(|local, now| local.end_deploy_job(&id, result, now));
+                }
                 Some((target, result)) = writes.next() => {
                     // A write that fails because the node has left needs no warning and no repetition.
                     if serf.state() != NodeState::Alive {

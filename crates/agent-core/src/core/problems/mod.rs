@@ -90,6 +90,7 @@ impl Core {
             facts.affected = core.affected(&facts.survey, errors);
             facts.knowledge.services = catalog.knowledge().services;
             facts.catalog = catalog;
+            facts.plans = core.plans();
             facts.roles = core.roles(&facts);
             core.history.add_to(&mut facts);
             work(&core, &facts)

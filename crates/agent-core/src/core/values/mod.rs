@@ -11,6 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use serfdom::proto::serf::Readiness;
+use serfdom::proto::serf::trust::PLAN_PREFIX;
 use serfdom::{Error, Failure, Serf, SharedValue, SharedValues, StateError};
 use serfdom_client::remote::values;
 use serfdom_client::remote::values::{Change, Status, check_key};
@@ -194,7 +195,9 @@ impl Core {
         since: Option<Duration>,
     ) -> Result<Vec<DeletedValue>, ValueError> {
         let deleted = history::deleted_under(self.settled_values().await, prefix, since);
-        self.values().explained(deleted)
+        let mut deleted = self.values().explained(deleted)?;
+        deleted.retain(|deleted| !is_spared(prefix, &deleted.value.key));
+        Ok(deleted)
     }
 
     /// The status after the same wait as that of a read, so that it also applies to the next read.
@@ -210,7 +213,8 @@ impl Core {
 
     /// Deletes the keys that begin with `prefix`. Returns their number.
     pub(crate) async fn delete_values(&self, prefix: &str, token: Option<&str>) -> Result<usize, ValueError> {
-        let count = self.list_values(prefix).await?.len();
+        let count =
+            self.list_values(prefix).await?.iter().filter(|value| !is_spared(prefix, &value.key)).count();
         let (values, client) = (self.serf.values(), token.map(client_of));
         let result =
             client.as_deref().map_or(values, |client| values.for_client(client)).delete_prefix(prefix).await;
@@ -219,6 +223,11 @@ impl Core {
         log::info!(target: "agent", "deleted shared values: prefix={} keys={count}", logged_name(prefix.as_bytes()));
         Ok(count)
     }
+}
+
+/// The versions and minimums of services take another right, so a change of a shorter prefix leaves them alone.
+fn is_spared(prefix: &str, key: &str) -> bool {
+    key.starts_with(PLAN_PREFIX) && !prefix.starts_with(PLAN_PREFIX)
 }
 
 fn client_of(token: &str) -> String {

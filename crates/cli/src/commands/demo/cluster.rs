@@ -1,5 +1,6 @@
 //! Starts and stops the processes that play the demo's machines.
 
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -10,7 +11,7 @@ use serfdom_client::os_error;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::machine::{BREAK, PLAN_VARIABLE, REPAIR};
+use super::machine::{BREAK, PLAN_VARIABLE, REPAIR, VERSION_VARIABLE};
 use crate::command::{Failure, Result};
 use crate::commands::failed;
 use crate::commands::keygen::new_key;
@@ -29,6 +30,25 @@ pub(super) struct Cluster {
     program: PathBuf,
     observer: Machine,
     web_servers: Vec<Machine>,
+    /// It is last, so it is removed when the machines have stopped.
+    directory: Option<Directory>,
+}
+
+/// Holds the data directories, in which the machines remember their versions.
+struct Directory(PathBuf);
+
+impl Directory {
+    /// `None` without a writable place, as in the container image. The demo then has no deploys.
+    fn create() -> Option<Self> {
+        let path = std::env::temp_dir().join(format!("serf-demo-{:016x}", RandomState::new().hash_one(0)));
+        std::fs::create_dir(&path).ok().map(|()| Self(path))
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
 }
 
 impl Cluster {
@@ -36,7 +56,9 @@ impl Cluster {
         let program = std::env::current_exe().map_err(failed("Error finding the serf binary"))?;
 
         // With a key of its own, a demo cannot merge with another one that has taken over a killed machine's port.
-        let common = json!({"encrypt_key": new_key()?, "bind_addr": FREE_PORT, "rpc_addr": FREE_PORT});
+        let mut common = json!({"encrypt_key": new_key()?, "bind_addr": FREE_PORT, "rpc_addr": FREE_PORT});
+        let directory = Directory::create().filter(|directory| directory.0.to_str().is_some());
+        common["directory"] = json!(directory.as_ref().map(|directory| &directory.0));
 
         let mut plan = common.clone();
         plan["http_addr"] = FREE_PORT.into();
@@ -51,7 +73,11 @@ impl Cluster {
             web_servers.push(Machine::start(&program, name, plan.clone()).await?);
         }
 
-        Ok(Self { program, observer, web_servers })
+        Ok(Self { program, observer, web_servers, directory })
+    }
+
+    pub(super) fn has_deploys(&self) -> bool {
+        self.directory.is_some()
     }
 
     /// The address of a listener, by its key in the agent's banner.
@@ -166,6 +192,11 @@ fn spawn(program: &Path, name: &str, plan: &Value) -> io::Result<Child> {
     Command::new(program)
         .args(["demo", name])
         .env(PLAN_VARIABLE, plan.to_string())
+        .envs(
+            plan["directory"]
+                .as_str()
+                .map(|it| (VERSION_VARIABLE, Path::new(it).join(format!("{name}.version")))),
+        )
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()

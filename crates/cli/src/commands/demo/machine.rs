@@ -1,9 +1,10 @@
 //! The process that plays one machine: an ordinary agent, and perhaps a web server beside it.
 //!
 //! Its standard input is a pipe from the demo. The system closes that pipe however the demo ends, and the machine then
-//! exits. The agent has no data directory, so there is nothing else to clean up.
+//! removes the demo's temporary directory, and exits.
 
 use std::io::{self, Read};
+use std::path::PathBuf;
 
 use serde_json::{Value, json};
 use serfdom_agent::config::Sources;
@@ -16,6 +17,14 @@ use crate::output::Output;
 /// Turns `serf demo` into one machine. It holds a JSON object with the name, the key, the seeds and the addresses.
 pub(super) const PLAN_VARIABLE: &str = "SERFDOM_DEMO_MACHINE";
 pub(super) const SERVICE: &str = "web";
+/// The file in which the deploy command leaves the version for the web server.
+pub(super) const VERSION_VARIABLE: &str = "SERFDOM_DEMO_VERSION_FILE";
+const DEPLOY_COMMAND: &str = if cfg!(windows) {
+    r#"if "%SERF_DEPLOY_VERSION%"=="broken" (echo this version does not start& exit 1) else echo %SERF_DEPLOY_VERSION% > "%SERFDOM_DEMO_VERSION_FILE%""#
+} else {
+    r#"[ "$SERF_DEPLOY_VERSION" != broken ] || { echo this version does not start; exit 1; }
+    echo "$SERF_DEPLOY_VERSION" > "$SERFDOM_DEMO_VERSION_FILE""#
+};
 /// The orders for the web server, on standard input.
 pub(super) const BREAK: u8 = b'b';
 pub(super) const REPAIR: u8 = b'r';
@@ -25,7 +34,9 @@ pub(super) fn run(plan: &str, out: &mut Output) -> Result {
     let (Some(name), Some(bind)) = (plan["node_name"].as_str(), plan["bind_addr"].as_str()) else {
         return Err(format!("Error: {PLAN_VARIABLE} is reserved for the demo's own use; unset it.").into());
     };
-    std::thread::spawn(follow_orders);
+    let directory = plan["directory"].as_str().map(PathBuf::from);
+    let data_dir = directory.as_ref().map(|directory| directory.join(name));
+    std::thread::spawn(move || follow_orders(directory));
 
     let mut sources = Sources::default();
     let mut set = |key, value| sources.flags.push((key, key, value));
@@ -35,6 +46,9 @@ pub(super) fn run(plan: &str, out: &mut Output) -> Result {
         }
     }
     set("bind", json!(bind));
+    if let Some(data_dir) = &data_dir {
+        set("data_dir", json!(data_dir));
+    }
     set("log_format", json!("json"));
     set("log_level", json!("err"));
     set("event_handlers", json!([format!("query:hello=echo Hello from {name}")]));
@@ -45,7 +59,11 @@ pub(super) fn run(plan: &str, out: &mut Output) -> Result {
         out.line(json!({"web_addr": address}).to_string());
 
         let check = json!({"http": format!("http://{address}/"), "every": "1s", "falls": 2, "rises": 1});
-        set("services", json!([{"name": SERVICE, "port": address.port(), "checks": [check]}]));
+        let mut service = json!({"name": SERVICE, "port": address.port(), "checks": [check]});
+        if data_dir.is_some() {
+            service["deploy"] = json!({"run": DEPLOY_COMMAND, "drain_time": "1s"});
+        }
+        set("services", json!([service]));
         set("tags", json!({"role": "web"}));
         set("retry_join", plan["seeds"].clone());
     } else {
@@ -55,9 +73,11 @@ pub(super) fn run(plan: &str, out: &mut Output) -> Result {
     Err(Failure::Exit(serfdom_agent::run(&sources)))
 }
 
-fn follow_orders() {
+fn follow_orders(directory: Option<PathBuf>) {
     for order in io::stdin().lock().bytes().map_while(Result::ok) {
         web_server::set_broken(order == BREAK);
     }
+    // The last machine to exit removes whatever the others have written since their own attempt.
+    let _ = directory.map(std::fs::remove_dir_all);
     std::process::exit(0);
 }

@@ -6,6 +6,8 @@ mod web_server;
 
 use std::io::{self, BufRead, IsTerminal, Read};
 
+use serfdom_client::remote::deploys::Stage;
+use serfdom_client::remote::health::HealthStatus::{Drained, Passing};
 use serfdom_client::remote::services::{self, InstanceDocument, Selection};
 use tokio::sync::mpsc;
 
@@ -23,8 +25,10 @@ pub(crate) const COMMAND: Command = Command {
         While it runs, type `kill NAME` to crash a machine, `break NAME` to make its health check fail, and \
         `revive NAME` to undo either. Type `quit` or press Ctrl-C to stop. You can also pipe these commands in, and \
         the demo keeps running after the last one.\n\
-        The demo only uses free ports on 127.0.0.1 and writes no files. Its agents stop when it does, even if you \
-        kill it.",
+        To see a machine catch up, run `serf deploy web v2` in a second terminal, kill a machine, deploy v3, and \
+        revive it. The version `broken` fails, so that you can try a rollback.\n\
+        The demo only uses free ports on 127.0.0.1 and a temporary directory. When it stops, even if you kill it, \
+        its agents stop and the directory is removed.",
     connects: false,
     failure: "An agent could not start, or the agent lb-1 was stopped.",
     examples: &[("serf demo", "Start the demo.")],
@@ -123,6 +127,7 @@ fn welcome(cluster: &Cluster, instances: &[InstanceDocument]) -> String {
         true => (format!("$env:{ADDRESS_VARIABLE} = '{rpc}'"), program.to_string_lossy().into_owned()),
         false => (format!("export {ADDRESS_VARIABLE}={rpc}"), shell_word(program.as_encoded_bytes())),
     };
+    let deploy = if cluster.has_deploys() { format!("\n  {serf} deploy web v2") } else { String::new() };
     format!(
         "Four agents are running, each playing one machine:
 {machines}
@@ -130,7 +135,7 @@ Try these in another terminal:
   {export}
   {serf} members
   {serf} services web
-  {serf} query -early hello
+  {serf} query -early hello{deploy}
   dig @{dns_host} -p {dns_port} +short web.service.serf SRV
 
 {INSTRUCTIONS}"
@@ -185,6 +190,17 @@ async fn obey(line: &str, cluster: &mut Cluster, out: &mut Output) {
     }
 }
 
+/// The status of an instance, with what a deploy has done to it.
+fn state(instance: &InstanceDocument) -> String {
+    match (instance.status(), instance.deployment().map(|it| it.stage), &instance.version) {
+        (Some(Drained), Some(Stage::Waiting), _) => "starting".to_owned(),
+        (Some(Drained), Some(Stage::Deploying), Some(version)) => format!("deploying {version}"),
+        (Some(Drained), Some(Stage::Failed), Some(version)) => format!("the deploy of {version} failed"),
+        (Some(Passing), _, Some(version)) => format!("passing with {version}"),
+        _ => instance.status.clone(),
+    }
+}
+
 fn report_changes(before: &[InstanceDocument], after: &[InstanceDocument], out: &mut Output) {
     let is_same = |a: &InstanceDocument, b: &InstanceDocument| a.node == b.node && a.id == b.id;
     let names = in_rotation(after).join(", ");
@@ -196,8 +212,8 @@ fn report_changes(before: &[InstanceDocument], after: &[InstanceDocument], out: 
 
     for new in after {
         let old = before.iter().find(|old| is_same(old, new));
-        if old.is_none_or(|old| old.status != new.status || old.available != new.available) {
-            report(&new.node, &new.status, Style::of(new.status()));
+        if old.is_none_or(|old| state(old) != state(new) || old.available != new.available) {
+            report(&new.node, &state(new), Style::of(new.status()));
         }
     }
     for old in before.iter().filter(|old| !after.iter().any(|new| is_same(old, new))) {

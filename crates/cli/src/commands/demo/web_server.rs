@@ -1,10 +1,12 @@
-//! The demo's application: it answers every HTTP request with the name of its machine.
+//! The demo's application: it answers every HTTP request with the name of its machine, and its version.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+
+use super::machine::VERSION_VARIABLE;
 
 /// A browser opens up to six connections in advance, and the health check must still get through.
 const THREADS: usize = 8;
@@ -34,6 +36,10 @@ pub(super) fn set_broken(is_broken: bool) {
     IS_BROKEN.store(is_broken, Relaxed);
 }
 
+fn version() -> Option<String> {
+    std::fs::read_to_string(std::env::var_os(VERSION_VARIABLE)?).ok()
+}
+
 fn respond(mut stream: &TcpStream, name: &str) -> io::Result<()> {
     // Closing a connection with unread headers would reset it.
     stream.set_read_timeout(Some(READ_TIMEOUT))?;
@@ -42,7 +48,10 @@ fn respond(mut stream: &TcpStream, name: &str) -> io::Result<()> {
 
     let (status, body) = match IS_BROKEN.load(Relaxed) {
         true => ("500 Internal Server Error", format!("{name} is broken\n")),
-        false => ("200 OK", format!("Hello from {name}\n")),
+        false => match version() {
+            Some(version) => ("200 OK", format!("Hello from {name}, running {}\n", version.trim())),
+            None => ("200 OK", format!("Hello from {name}\n")),
+        },
     };
     let headers = format!("Content-Type: text/plain\r\nContent-Length: {}\r\nConnection: close", body.len());
     stream.write_all(format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}").as_bytes())

@@ -8,7 +8,7 @@ use serfdom_client::remote::services::{InstanceDocument, Selection, instances, s
 use serfdom_client::remote::wire::DRAIN_TIMEOUT;
 
 use self::targets::{Plan, Target, local_name_and_instances};
-use super::slips::{emptied_services, stop_or_warn};
+use super::slips::{emptied_services, require_minimums, stop_or_warn};
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
@@ -74,6 +74,11 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let plan = Plan::request(&agent, &selector, flags).await?;
     let is_list = selector.may_select_several() || flags.is_on("all-instances") || plan.targets.len() > 1;
     let is_dry_run = flags.is_on("dry-run");
+    if drained && !flags.is_on("allow-outage") && plan.targets.iter().any(|target| target.node.is_some()) {
+        let (local, all) = local_name_and_instances(&agent).await.unwrap_or_default();
+        require_minimums(&agent, &all, |it| plan.targets.iter().any(|target| target.covers(it, &local)))
+            .await?;
+    }
     if drained
         && out.is_terminal
         && selector.may_select_several()

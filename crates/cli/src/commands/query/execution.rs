@@ -9,8 +9,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use super::dispatch::{DispatchError, Replies, dispatch};
-use super::report::Outcome;
 use super::*;
+use crate::commands::rolling::report::Outcome;
 
 /// Time between two requests for the members that have failed, and after a call that was lost.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

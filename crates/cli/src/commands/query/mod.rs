@@ -1,18 +1,13 @@
 //! `serf query`: sends a query and prints the responses.
 
-mod capacity;
 mod dispatch;
 mod doubts;
 mod execution;
 mod plain;
-mod planner;
 mod reboot;
-mod recovery;
-mod report;
 mod results;
 mod rolling;
 mod targets;
-mod wait;
 
 use std::collections::VecDeque;
 
@@ -53,7 +48,7 @@ pub(crate) const COMMAND: Command = Command {
                 finished."),
         Flag::integer("at-a-time")
             .help("Roll through the nodes in batches of up to N, broken ones first and then by name, \
-                always keeping one member of each service in rotation. Each batch waits until the selected \
+                always keeping one member of each service in rotation, or its minimum. Each batch waits until the selected \
                 members that were healthy before the previous batch are healthy again. -timeout then \
                 applies per batch and defaults to 1m. Drained nodes are skipped unless you name them with \
                 -node."),
@@ -64,7 +59,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::switch("stop-on-failure").help("With -at-a-time, do not start another batch once a node has \
             failed."),
         Flag::switch("allow-outage").help("With -at-a-time, go ahead even on the last healthy member of a \
-            service."),
+            service, or below its minimum."),
         Flag::switch("reboot")
             .help("With -at-a-time, wait for each handler to reboot its machine or restart its agent. A \
                 killed handler or a lost result then does not count as a failure. Implies -stop-on-failure."),
@@ -96,8 +91,8 @@ pub(crate) const COMMAND: Command = Command {
             "Show the exit code and output of each backup.",
         ),
         (
-            "serf query -service=web -at-a-time=2 -stop-on-failure deploy v17",
-            "Roll out v17 to the web servers, two at a time.",
+            "serf query -service=web -at-a-time=2 -stop-on-failure flush-cache",
+            "Run a handler on the web servers, two at a time. For a new version, see `serf deploy`.",
         ),
         ("serf query -service=web -at-a-time=1 -reboot reboot", "Reboot the servers one after another."),
     ],
@@ -115,25 +110,25 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let (request_ack, timeout) = (!flags.is_on("no-ack"), flags.duration("timeout").as_nanos());
     let query = QueryRequest { filter_nodes, filter_tags, request_ack, relay_factor, timeout, name, payload };
     let selector = MemberSelector::of(flags)?;
-    let batch_size = rolling::batch_size(flags)?;
-    doubts::check_tags(&query, batch_size.is_some(), out)?;
+    let rolling = rolling::options(flags)?;
+    doubts::check_tags(&query, rolling.is_some(), out)?;
     let agent = connect(flags).await?;
     doubts::check_payload(&agent, flags, out).await?;
 
     if flags.is_on("dry-run") {
         // A long list of names is sent in parts, unless the query is a plain one.
-        let is_split = batch_size.is_some() || selector.has_conditions();
+        let is_split = rolling.is_some() || selector.has_conditions();
         let planned =
             QueryRequest { filter_nodes: query.filter_nodes.clone().filter(|_| !is_split), ..query.clone() };
         older::check_message(&agent, &planned, true).await.map_err(failed("Error sending query"))?;
     }
-    if batch_size.is_none() && flags.is_on("dry-run") {
+    if rolling.is_none() && flags.is_on("dry-run") {
         selector.validate(&agent).await?;
         let names = live_names(&agent, &query, &selector).await?.iter().map(Text::to_string).collect();
         Preview::at_once(names).print(&format!("run '{}' on", query.name), out);
         return Ok(());
     }
-    if batch_size.is_none() && !flags.is_on("results") {
+    if rolling.is_none() && !flags.is_on("results") {
         selector.validate(&agent).await?;
         let work = plain::run(&agent, &query, &selector, flags.is_on("early"), out);
         // After an interrupt nothing more is printed, not even totals.
@@ -142,9 +137,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
     // Standard output has only the records of nodes.
     selector.validate(&agent).await.map_err(Failure::on_stderr)?;
-    let result = if let Some(size) = batch_size {
+    let result = if let Some(options) = &rolling {
         let interrupted = "Interrupted. The current batch keeps running, but no more nodes will be queried.";
-        interruptible(rolling::run(&agent, query, &selector, size, flags, out), interrupted.into()).await
+        interruptible(rolling::run(&agent, query, &selector, options, out), interrupted.into()).await
     } else {
         let interrupted = "Interrupted. The handlers continue.";
         interruptible(results::run(&agent, &query, &selector, out), interrupted.into()).await

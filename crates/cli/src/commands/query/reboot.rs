@@ -7,10 +7,10 @@ use std::future::pending;
 use serfdom_client::remote::queries::{self, Availability};
 
 use super::execution::Execution;
-use super::recovery::Recovery;
-use super::report::{Outcome, Status};
-use super::wait::{Obstacle, POLL_INTERVAL, retry};
 use super::*;
+use crate::commands::rolling::recovery::Recovery;
+use crate::commands::rolling::report::{Outcome, Status};
+use crate::commands::rolling::wait::{Obstacle, POLL_INTERVAL, retry};
 
 /// Time limit for one test of a member. A host that goes down leaves the call unanswered.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,8 +3,8 @@
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use super::execution::{Addressing, Execution};
-use super::report::{Detail, Outcome, Report};
 use super::*;
+use crate::commands::rolling::report::{Detail, Outcome, Report};
 
 pub(super) async fn run(
     agent: &Client,

@@ -1,31 +1,27 @@
 //! `serf query -at-a-time`: queries the nodes in batches.
-//!
-//! A batch waits for the whole previous one. With a sliding window, the other slots would reach all nodes before a slow
-//! failure shows.
 
 use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom_agent::command_line::{CollectTree, VecSet};
+use serfdom_agent::command_line::CollectTree;
+use serfdom_client::remote::deploys::{QueryOutcome, RecordOutcome};
+use serfdom_client::remote::send;
 
 use super::execution::{Addressing, Execution};
-use super::planner::{Batch, Plan, Planner};
 use super::reboot::Reboot;
-use super::recovery::{Listing, OutOfService, Recovery};
-use super::report::{Detail, Outcome, Report, Status};
 use super::targets::NOT_SENT;
-use super::wait::{Obstacle, retry};
 use super::*;
+use crate::commands::rolling::planner::{Batch, Plan, Planner, Scope};
+use crate::commands::rolling::recovery::{Listing, OutOfService, Recovery};
+use crate::commands::rolling::report::{Detail, Outcome, Report, Status};
+use crate::commands::rolling::wait::{Obstacle, retry};
+use crate::commands::rolling::{NAMES_SHOWN, Options};
 use crate::output::progress;
 
-/// Maximum size of a batch. An agent accepts this many pending queries from one client.
-const BATCH_MAX: usize = 256;
 /// Default time for the handler of each node. Deploys take longer than ordinary queries.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The number of names in a line of progress.
-const NAMES_SHOWN: usize = 5;
 
-/// The size of the batches, or `None` for an ordinary query.
-pub(super) fn batch_size(flags: &Flags) -> Result<Option<usize>> {
+/// `None` for an ordinary query.
+pub(super) fn options(flags: &Flags) -> Result<Option<Options<'_>>> {
     if flags.given("reboot-timeout").is_some() && !flags.is_on("reboot") {
         return Err("Error: -reboot-timeout needs -reboot".into());
     }
@@ -34,71 +30,95 @@ pub(super) fn batch_size(flags: &Flags) -> Result<Option<usize>> {
         return Err(format!("Error: -{name} needs -at-a-time").into());
     }
 
-    match flags.given("at-a-time").map(|_| usize::try_from(flags.integer("at-a-time"))) {
-        None if flags.given("health-timeout").is_some() => {
-            Err("Error: -health-timeout needs -at-a-time".into())
-        }
-        None => Ok(None),
-        Some(Ok(size @ 1..=BATCH_MAX)) => Ok(Some(size)),
-        Some(_) => Err(format!("Error: -at-a-time must be between 1 and {BATCH_MAX}").into()),
+    if flags.given("at-a-time").is_some() {
+        return Options::of(flags).map(Some);
     }
+    if flags.given("health-timeout").is_some() {
+        return Err("Error: -health-timeout needs -at-a-time".into());
+    }
+    Ok(None)
 }
 
 pub(super) async fn run(
     agent: &Client,
     mut query: QueryRequest,
     selector: &MemberSelector,
-    size: usize,
-    flags: &Flags,
+    options: &Options<'_>,
     out: &mut Output,
 ) -> Result {
+    let flags = options.flags;
     match query.timeout {
         // Each query would end at once, so all nodes would run their handlers at the same time.
         ..0 => return Err("Error: -timeout is negative; set it to how long one node may take".into()),
         0 => query.timeout = GoDuration::from(DEFAULT_TIMEOUT).as_nanos(),
         _ => {}
     }
-    let recovery = Recovery::new(flags, agent)?;
+    let recovery = Recovery::new(options, agent);
     let reboot = Reboot::of(flags, agent).await?;
 
     require_complete_members(agent).await?;
     let members = selector.members(agent, member_filter(&query, "(?:alive|failed)")).await?;
     selector.require_named_nodes(&members, NOT_SENT)?;
 
-    let planner = Planner {
-        flags,
-        query: &query,
+    let is_given = |name: &str| flags.given(name).is_some();
+    let scope = Scope {
         selector,
-        size,
-        selected: members.iter().map(|member| member.name.to_string()).collect_tree(),
-        // All calls pass through this agent, and a reboot of its machine ends the command.
-        last: reboot.as_ref().map(|reboot| reboot.local.clone()),
-        protected: VecSet::new(),
+        alive: member_filter(&query, "alive"),
+        are_named: query.filter_nodes.is_some(),
+        is_by_tags: (is_given("where") || is_given("tag")) && !is_given("service"),
+        service: None,
     };
+    let mut planner = Planner::new(options, scope);
+    planner.selected = members.iter().map(|member| member.name.to_string()).collect_tree();
+    // All calls pass through this agent, and a reboot of its machine ends the command.
+    planner.last = reboot.as_ref().map(|reboot| reboot.local.clone());
+
     let report = Report::new(members.len(), Detail::Brief);
     let remaining = members.into_iter().map(|member| member.name).collect();
     if flags.is_on("dry-run") {
-        return preview(planner, remaining, out).await;
+        return preview(planner, &query, remaining, out).await;
     }
 
-    let before = Listing::new();
-    Rollout { flags, query: &query, planner, recovery, reboot, remaining, before, report, out }.run().await
+    let (before, service) = (Listing::new(), flags.given_text(SERVICE.name));
+    // A handler that has failed may still have started its reboot.
+    let stops_on_failure = flags.is_on("stop-on-failure") || reboot.is_some();
+    Rollout {
+        query: &query,
+        service,
+        stops_on_failure,
+        planner,
+        recovery,
+        reboot,
+        remaining,
+        before,
+        report,
+        out,
+    }
+    .run()
+    .await
 }
 
-async fn preview(mut planner: Planner<'_>, nodes: Vec<Text>, out: &mut Output) -> Result {
+async fn preview(
+    mut planner: Planner<'_>,
+    query: &QueryRequest,
+    nodes: Vec<Text>,
+    out: &mut Output,
+) -> Result {
     let preview =
         planner.preview(nodes).await.map_err(|obstacle| escape_control(format!("Error: {obstacle}")))?;
     if preview.batches.is_empty() && preview.skipped.is_empty() {
         return Err("Error: there is no member to query; see `serf members`".into());
     }
 
-    preview.print(&format!("run '{}' on", planner.query.name), out);
+    preview.print(&format!("run '{}' on", query.name), out);
     exit_code(!preview.batches.is_empty())
 }
 
 struct Rollout<'a> {
-    flags: &'a Flags,
     query: &'a QueryRequest,
+    /// For the history.
+    service: Option<String>,
+    stops_on_failure: bool,
     planner: Planner<'a>,
     recovery: Recovery<'a>,
     reboot: Option<Reboot>,
@@ -120,6 +140,22 @@ enum Stop {
     OutOfService(OutOfService),
     /// No batch was possible within `-health-timeout`.
     NoBatch(Obstacle),
+}
+
+/// Adds an outcome to the history. An older agent can't, and that must not stop the deploy.
+async fn record(
+    agent: &Client,
+    query: &QueryRequest,
+    service: Option<String>,
+    node: &Text,
+    outcome: &Outcome,
+) {
+    if outcome.status != Status::Skipped {
+        let failure = (outcome.status == Status::Failed).then(|| outcome.reason.clone());
+        let outcome =
+            QueryOutcome { query: query.name.to_string(), member: node.to_string(), service, failure };
+        let _ = in_time(send::<RecordOutcome>(agent, &outcome)).await;
+    }
 }
 
 impl Rollout<'_> {
@@ -236,6 +272,7 @@ impl Rollout<'_> {
                 failed_handlers.push(node);
             }
             report.print(node, &outcome, start.elapsed(), out);
+            record(&recovery.agent().await, self.query, self.service.clone(), node, &outcome).await;
         }
         drop(running);
 
@@ -243,15 +280,13 @@ impl Rollout<'_> {
             return Err(Stop::NotReturned);
         }
 
-        // A handler that has failed may still have started its reboot.
-        let stops_on_failure = self.flags.is_on("stop-on-failure") || self.flags.is_on("reboot");
-        if !failed_handlers.is_empty() && (stops_on_failure || self.remaining.is_empty()) {
+        if !failed_handlers.is_empty() && (self.stops_on_failure || self.remaining.is_empty()) {
             return Err(Stop::Failure);
         }
 
         // A handler that has failed may have left its service drained or stopped.
         let recoveries = failed_handlers.into_iter().map(async |node| {
-            recovery.of_handler(&execution, node).await?;
+            recovery.of_handler(node, async || execution.is_running(node).await).await?;
             recover(node).await.map_err(|cause| OutOfService::AfterFailure { node: node.clone(), cause })
         });
         try_join_all(recoveries).await.map_err(Stop::OutOfService)?;

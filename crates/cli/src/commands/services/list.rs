@@ -1,6 +1,7 @@
 //! The tables of services and of their instances.
 
 use serfdom_agent::command_line::CollectTree;
+use serfdom_client::remote::deploys::{Deployment, Stage};
 use serfdom_client::remote::health::HealthStatus::{Drained, Failed, Failing, Leaving, Passing, Unreachable};
 use serfdom_client::remote::members::{DRAINED, DRAINED_TAG};
 use serfdom_client::remote::services::{
@@ -19,8 +20,18 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
 
     if selection.name.is_none() {
         let services = request(NOT_READ, services::list(&agent, selection)).await?;
-        let rows: Vec<_> = services.iter().map(service_row).collect();
-        print(&["NAME", "AVAILABLE", "TAGS"], &rows, &services, selection, out);
+        let mut rows: Vec<_> = services.iter().map(service_row).collect();
+        let mut heading = vec!["NAME", "AVAILABLE", "TAGS"];
+        let minimums = services.iter().map(|service| service.minimum.map(|minimum| minimum.to_string()));
+        add_column(&mut heading, &mut rows, "MINIMUM", minimums.collect(), out);
+        add_column(
+            &mut heading,
+            &mut rows,
+            "VERSION",
+            services.iter().map(|it| it.version.clone()).collect(),
+            out,
+        );
+        print(&heading, &rows, &services, selection, out);
 
         let incomplete = services.iter().filter(|service| service.available < service.instances);
         if let Some(service) = incomplete.min_by_key(|service| service.available).filter(|_| !out.is_json) {
@@ -36,18 +47,22 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
     let has_drain = instances.iter().any(|instance| instance.status() == Some(Drained));
     let drained = if has_drain && !out.is_json { drained_members(&agent).await? } else { BTreeSet::new() };
 
-    // Scripts count the columns.
-    let has_weights = out.is_terminal && instances.iter().any(|instance| instance.weight != WEIGHT_DEFAULT);
-    let rows: Vec<_> =
-        instances.iter().map(|instance| instance_row(instance, &drained, has_weights)).collect();
+    let mut rows: Vec<_> = instances.iter().map(|instance| instance_row(instance, &drained)).collect();
     let has_sites = instances.iter().any(|instance| instance.site.is_some());
     let mut heading = vec!["NODE", "ID", "ENDPOINT", "STATUS", "TAGS", "REASON"];
-    if has_weights {
-        heading.insert(4, "WEIGHT");
-    }
     if has_sites {
         heading.insert(1, "SITE");
     }
+    let has_weights = instances.iter().any(|instance| instance.weight != WEIGHT_DEFAULT);
+    let weights = instances.iter().map(|instance| has_weights.then(|| instance.weight.to_string()));
+    add_column(&mut heading, &mut rows, "WEIGHT", weights.collect(), out);
+    add_column(
+        &mut heading,
+        &mut rows,
+        "VERSION",
+        instances.iter().map(|it| it.version.clone()).collect(),
+        out,
+    );
     print(&heading, &rows, &instances, selection, out);
 
     if has_sites && !out.is_json {
@@ -55,6 +70,23 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
         print_groups(&groups, out);
     }
     Ok(())
+}
+
+/// Inserts a column before the tags, unless it is empty. Only a terminal gets it, because scripts count the columns.
+fn add_column(
+    heading: &mut Vec<&str>,
+    rows: &mut [Vec<Cell>],
+    title: &'static str,
+    texts: Vec<Option<String>>,
+    out: &Output,
+) {
+    if out.is_terminal && texts.iter().any(Option::is_some) {
+        let position = heading.iter().position(|other| *other == "TAGS").unwrap_or_default();
+        heading.insert(position, title);
+        for (row, text) in rows.iter_mut().zip(texts) {
+            row.insert(position, text.unwrap_or_default().into());
+        }
+    }
 }
 
 fn print_groups(groups: &[GroupDocument], out: &mut Output) {
@@ -106,7 +138,7 @@ pub(super) async fn drained_members(agent: &Client) -> Result<BTreeSet<String>> 
 
 fn service_row(service: &ServiceDocument) -> Vec<Cell> {
     let style = match service.available {
-        0 => Style::Red,
+        available if available < service.minimum.unwrap_or(1) => Style::Red,
         available if available < service.instances => Style::Yellow,
         _ => Style::Green,
     };
@@ -115,15 +147,19 @@ fn service_row(service: &ServiceDocument) -> Vec<Cell> {
     vec![(&service.name).into(), Cell(available.into(), style), Cell(tags.into(), Style::Dim)]
 }
 
-fn instance_row(
-    instance: &InstanceDocument,
-    drained_members: &BTreeSet<String>,
-    has_weights: bool,
-) -> Vec<Cell> {
+fn instance_row(instance: &InstanceDocument, drained_members: &BTreeSet<String>) -> Vec<Cell> {
     let mut reasons = reasons(instance);
     if instance.status() == Some(Drained) {
         let reason = if drained_members.contains(&instance.node) {
             "its member is drained"
+        } else if let Some(Deployment { stage, .. }) =
+            instance.deployment().filter(|it| it.stage != Stage::Running)
+        {
+            match stage {
+                Stage::Failed => "its deploy has failed",
+                Stage::Waiting => "it waits for the service's version",
+                _ => "it is being deployed",
+            }
         } else if instance.weight == 0 {
             "its weight is 0"
         } else {
@@ -140,9 +176,6 @@ fn instance_row(
         Cell(instance.tags.join(",").into(), Style::Dim),
         reasons.join("; ").into(),
     ];
-    if has_weights {
-        row.insert(4, instance.weight.to_string().into());
-    }
     if let Some(site) = &instance.site {
         row.insert(1, site.into());
     }
@@ -211,7 +244,7 @@ mod tests {
                 {"name": "http", "scope": "service", "status": "failing", "error": "\u{1b}[2J"},
             ],
         }));
-        let row = instance_row(&instance.expect("an instance"), &BTreeSet::new(), false);
+        let row = instance_row(&instance.expect("an instance"), &BTreeSet::new());
 
         assert_eq!(
             String::from_utf8_lossy(&for_people(&[], &[row], false)),

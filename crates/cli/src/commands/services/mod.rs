@@ -1,6 +1,7 @@
 //! `serf services`: lists and watches the services of the cluster, sets their weights, and changes those of the agent's node.
 
 mod list;
+mod minimum;
 mod register;
 mod subcommands;
 mod watch;
@@ -45,7 +46,9 @@ pub(crate) const COMMAND: Command = Command {
         NODE,
         WHERE,
         DRY_RUN,
-        Flag::switch("allow-outage").help("Allow a weight of 0 even if it leaves no instance available."),
+        Flag::switch("allow-outage")
+            .help("Allow a weight of 0 even if it leaves no instance available, or fewer than the minimum."),
+        Flag::switch("cluster").help("Reset the weights of the service NAME on all members."),
     ],
     has_trailing_flags: true,
     document: r#"[{"name": "web", "instances": 3, "available": 2, "tags": ["v2"]}]"#,
@@ -71,7 +74,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
                 .await
                 .inspect_err(|_| note(weight::FORMS));
         }
-        ["forget"] => ("list", &words[..]),
+        ["forget" | "minimum"] => ("list", &words[..]),
         [action, ref arguments @ ..] if COMMAND.subcommand(action).is_some() => (action, arguments),
         [unknown, _, ..] => return Err(unknown_action(unknown)),
         _ => ("list", &words[..]),
@@ -83,6 +86,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         "watch" => watch::run(&selection(arguments, flags)?, flags, out).await,
         "register" => register::run(arguments, flags, out).await,
         "weight" => weight::run(arguments, flags, out).await,
+        "minimum" => minimum::run(arguments, flags, out).await,
         "forget" => forget(arguments, flags, out).await,
         _ => change(action, arguments, flags, out).await,
     }

@@ -14,7 +14,8 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         output: "With NAME, the JSON is a list of instances with the fields `name`, `id`, `node`, `addr`, \
             `port`, `weight`, `tags`, `meta`, `status`, `available` and `checks`. The status is the first \
             of these that applies: `failed`, `leaving`, `drained`, `failing`, `unreachable` or `passing`.\n\
-            A terminal also shows the weights, unless they are all 1.\n\
+            A terminal also shows the weights, unless they are all 1, and the versions of `serf deploy`. JSON has \
+            those in `version`, with the stage of the deploy in `deploy`.\n\
             If the agent belongs to a site, each instance also includes its `site`. The text output then \
             ends with the groups that -local chooses from, and marks the one in use.",
         failure: "There is no service called NAME, or the agent could not be reached or rejected the \
@@ -86,6 +87,18 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         ..Subcommand::PLAIN
     },
     Subcommand {
+        name: "minimum",
+        synopsis: "Set how many instances of a service should be in rotation",
+        forms: &["NAME [N]"],
+        about: "Set the minimum of a service for the whole cluster, or leave out N to see it. 0 removes it.\n\
+            With fewer available instances, `serf status` reports the error below-minimum. Deploys, drains and \
+            weights refuse to go below it unless you add -allow-outage, but a machine can always take itself out.",
+        output: "In JSON, the result contains the service's `name` and its `minimum`.",
+        failure: "There is no service called NAME, or the agent could not be reached or rejected the request.",
+        examples: &[("serf services minimum web 3", "Always keep three web servers in rotation.")],
+        ..Subcommand::PLAIN
+    },
+    Subcommand {
         name: "pass",
         synopsis: "Report that a service with a TTL check is healthy",
         forms: &["ID"],
@@ -115,7 +128,7 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
     Subcommand {
         name: "weight",
         synopsis: "Shift traffic between instances",
-        forms: &["ID WEIGHT", "NAME TAG=WEIGHT...", "NAME TAG=PERCENT%..."],
+        forms: &["ID WEIGHT", "NAME TAG=WEIGHT...", "NAME TAG=PERCENT%...", "-cluster NAME reset"],
         about: "Change how much traffic an instance gets, relative to the others. WEIGHT is a number from \
             0 to 65535, or `reset` to go back to the weight in the service's definition. A weight of 0 \
             drains the instance.\n\
@@ -124,8 +137,9 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
             full weight, so a tag's share of the traffic also depends on how many instances have it.\n\
             The third form works out the weights for you. The available instances with TAG get that \
             percentage together, and all others share the rest in their current proportions. Weights \
-            don't follow later changes, so run it again after you add or lose an instance.",
-        flags: &["node", "where", "dry-run", "allow-outage"],
+            don't follow later changes, so run it again after you add or lose an instance.\n\
+            The last form ends a canary. It resets every instance of NAME, except those with a weight of 0.",
+        flags: &["node", "where", "cluster", "dry-run", "allow-outage"],
         output: "The command prints one line per instance, which in JSON contains `id`, `node` and \
             `weight`. Warnings go to standard error.\n\
             With tags, the resulting shares follow, for the cluster and for each site. In JSON, you only \

@@ -13,8 +13,8 @@ use crate::commands::{Failure, Result, failed, first_of};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control};
 
-const RIGHTS: [Right; 6] =
-    [Right::Service, Right::Tag, Right::Value, Right::Event, Right::Query, Right::Maintain];
+const RIGHTS: [Right; 7] =
+    [Right::Service, Right::Tag, Right::Value, Right::Event, Right::Query, Right::Maintain, Right::Deploy];
 
 /// An attempt fails only if another command succeeds, so this many can run at once.
 const ATTEMPTS_MAX: usize = 64;

@@ -30,7 +30,9 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
             You can repeat each option that grants a right. A PATTERN is a name, or a prefix followed by *, which \
             you should quote for the shell. The built-in role admin has all rights.\n\
             Taking a right away only stops future writes, so existing values stay.",
-        flags: &["add", "delete", "service", "tag", "value", "event", "query", "maintain", "dry-run"],
+        flags: &[
+            "add", "delete", "service", "tag", "value", "event", "query", "maintain", "deploy", "dry-run",
+        ],
         output: SIGNED_VALUES,
         failure: "The change needs -force, another admin changed the role at the same time, or the agent rejected it.",
         examples: &[

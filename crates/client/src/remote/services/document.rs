@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use serfdom_discovery::deploy::{Deployment, META_KEY};
 
 use crate::remote::verdict::HealthStatus;
 
@@ -19,6 +20,12 @@ pub struct ServiceDocument {
     pub available: usize,
     /// The tags of all instances, sorted.
     pub tags: BTreeSet<String>,
+    /// The version of its last successful deploy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// The number of instances that should be available, if an operator has set it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub minimum: Option<usize>,
 }
 
 /// One service of one member.
@@ -54,9 +61,22 @@ pub struct InstanceDocument {
     pub available: bool,
     /// The checks of the member, and then those of the service.
     pub checks: Vec<CheckDocument>,
+    /// The version that a deploy has installed, is installing, or has failed to install.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// `running`, `waiting`, `deploying` or `failed`, if it has a `deploy` command. All but the first count as `drained`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deploy: Option<String>,
 }
 
 impl InstanceDocument {
+    /// The fields `version` and `deploy` as a type.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn deployment(&self) -> Option<Deployment> {
+        Deployment::parse(self.meta.get(META_KEY)?)
+    }
+
     /// The field `status` as a type. `None` for a status of a later version.
     #[must_use]
     pub fn status(&self) -> Option<HealthStatus> {

@@ -19,7 +19,7 @@ pub use self::document::{ChangeDocument, CheckDocument, GroupDocument, InstanceD
 pub use self::local::{Applied, deregister, register, report, set_drained};
 #[doc(hidden)]
 pub use self::local::{Deregister, DrainService, ForgetService, Register, ReportService};
-pub use self::settings::{ServiceSettings, WEIGHT_DEFAULT};
+pub use self::settings::{DeploySettings, ServiceSettings, WEIGHT_DEFAULT};
 #[doc(hidden)]
 pub use self::watch::AwaitInstances;
 pub use self::watch::watch;

@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
+use serfdom::duration::GoDuration;
 use serfdom::text::logged_name;
 #[doc(inline)]
 pub use serfdom_discovery::service::WEIGHT_DEFAULT;
 
 use super::check_settings::CheckSettings;
+use crate::remote::duration_text;
 
 /// A service of this node: an item of `services` in the configuration, or a registration.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -44,6 +47,35 @@ pub struct ServiceSettings {
     /// The service is available while all its checks pass.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<CheckSettings>,
+    /// How the agent installs a version for `serf deploy`. Only a configuration file can set it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "utoipa", schema(value_type = Option<Object>))]
+    pub deploy: Option<DeploySettings>,
+}
+
+/// The `deploy` setting of a service.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields, expecting = "an object with the command in 'run'")]
+#[non_exhaustive]
+pub struct DeploySettings {
+    /// A command that installs and starts the version in `$SERF_DEPLOY_VERSION`.
+    pub run: String,
+    /// How long the instance is out of rotation before the command starts.
+    #[serde(with = "duration_text")]
+    pub drain_time: GoDuration,
+    /// Time after which the command is killed.
+    #[serde(with = "duration_text")]
+    pub timeout: GoDuration,
+    /// How long the checks of the service may take to pass afterwards.
+    #[serde(with = "duration_text")]
+    pub health_timeout: GoDuration,
+}
+
+impl Default for DeploySettings {
+    fn default() -> Self {
+        let [drain_time, timeout, health_timeout] = [10, 600, 120].map(|it| Duration::from_secs(it).into());
+        Self { run: String::new(), drain_time, timeout, health_timeout }
+    }
 }
 
 impl ServiceSettings {
@@ -58,6 +90,7 @@ impl ServiceSettings {
             tags: Vec::new(),
             meta: BTreeMap::new(),
             checks: Vec::new(),
+            deploy: None,
         }
     }
 

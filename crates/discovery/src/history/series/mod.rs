@@ -78,7 +78,7 @@ pub fn add(queues: &mut Queues, mut entry: Entry, time: u64) -> Added {
 
 fn shares_sender(a: &Entry, b: &Entry) -> bool {
     let (Some(of_a), Some(of_b)) = (&a.action, &b.action) else { return false };
-    a.change == b.change && of_a.sender == of_b.sender && of_a.token == of_b.token
+    a.change == b.change && a.cause == b.cause && of_a.sender == of_b.sender && of_a.token == of_b.token
 }
 
 /// Returns whether the action belongs to the series.
@@ -164,8 +164,9 @@ fn extend_keys(queues: &mut Queues, write: &Write, takes: &dyn Fn(&Action) -> bo
 /// Marks the action of a busy sender. In a flood of names, one that has no entry yet also loses its name.
 fn classify(queues: &Queues, entry: &mut Entry) {
     let Some(action) = &mut entry.action else { return };
-    let is_of_sender =
-        |other: &&Entry| other.change == entry.change && other.subject.node == entry.subject.node;
+    let is_of_sender = |other: &&Entry| {
+        (other.change, &other.cause, &other.subject.node) == (entry.change, &entry.cause, &entry.subject.node)
+    };
 
     let (mut of_sender, mut of_name) = (0, 0);
     let (mut is_known, mut is_flooding) = (false, false);

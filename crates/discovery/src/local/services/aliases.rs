@@ -56,7 +56,9 @@ impl Services {
 
             if target != NODE_ID {
                 let of_service = match self.entries.get(target) {
-                    Some(entry) => other_checks(target, entry.counts_as_drained()),
+                    Some(entry) => {
+                        other_checks(target, entry.counts_as_drained() || self.deploys.is_held(target))
+                    }
                     None => missing(target),
                 };
                 worsen(&mut outcome, &of_service);

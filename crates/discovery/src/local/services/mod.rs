@@ -5,6 +5,7 @@
 mod aliases;
 mod check_table;
 mod client_checks;
+mod deploys;
 mod entry;
 mod node_checks;
 mod restart;
@@ -23,6 +24,8 @@ use serfdom_proto::text::logged_name;
 use serfdom_proto::trees::CollectTree;
 
 use self::check_table::CheckTable;
+use self::deploys::Deploys;
+pub use self::deploys::{DeployJob, DeployRecords};
 use self::entry::{Detached, LocalService};
 use self::running_check::{RunningCheck, any_fails};
 use self::table::Table;
@@ -40,6 +43,7 @@ use crate::shell::shell_argument;
 pub struct Services {
     entries: Table,
     checks: CheckTable,
+    deploys: Deploys,
     effects: Effects,
     pub(super) events: Vec<Event>,
     formats: &'static dyn Formats,
@@ -59,6 +63,7 @@ impl Services {
         Self {
             entries: Table::default(),
             checks: CheckTable::default(),
+            deploys: Deploys::default(),
             effects: Effects::default(),
             events: Vec::new(),
             formats,
@@ -147,7 +152,7 @@ impl Services {
 
     /// A service as other members see it.
     pub fn announced(&self, id: &str) -> Option<Service> {
-        self.entry(id).ok().map(|entry| entry.announced(self.checks.of(id)))
+        self.entry(id).ok().map(|entry| self.deploys.announce(entry.announced(self.checks.of(id))))
     }
 
     /// The reason that a client has given for the drain of a service. It may be empty.
@@ -169,16 +174,16 @@ impl Services {
         let mut checks = Vec::new();
         for entry in self.entries.iter().filter(|entry| !entry.counts_as_drained()) {
             let id = entry.definition.id();
-            if !any_fails(self.checks.defined(id)) {
+            if !any_fails(self.checks.defined(id)) && !self.deploys.is_held(id) {
                 checks.extend(entry.definition.checks.iter().map(|check| (id.to_owned(), check.clone())));
             }
         }
         checks
     }
 
-    /// The earliest time at which a report expires, or a service is removed.
+    /// The earliest time at which a report expires, a service is removed, or a deploy takes its next step.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.checks.deadlines().next().map(|(time, _)| *time)
+        self.checks.deadlines().next().map(|(time, _)| *time).into_iter().chain(self.deploys.deadline()).min()
     }
 
     /// What must survive a restart of a service. It is empty for an unknown ID.
@@ -423,6 +428,7 @@ impl Services {
     /// Adds a service whose ID is free. It takes over what still applies of `previous`.
     fn insert_after(&mut self, definition: Definition, previous: Option<Detached>, now: Instant) {
         let id = definition.id().to_owned();
+        self.configure_deploy(&definition, previous.is_some(), now);
         self.events.push(Event::Omitted(Omission::Service(id.clone()), None));
         if !definition.added.is_empty() {
             self.events.push(Event::Omitted(Omission::Checks(id.clone()), None));
@@ -463,6 +469,7 @@ impl Services {
 
     fn remove(&mut self, id: &str) {
         let Some(removed) = self.detach(id) else { return };
+        self.deploys.remove(id);
         for check in removed.attempts() {
             self.effects.stop_check(Some(id), &check.name);
         }

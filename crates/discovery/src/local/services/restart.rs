@@ -60,7 +60,9 @@ impl Services {
             .iter()
             .map(|entry| {
                 let id = entry.definition.id();
-                (id.to_owned(), entry.handover(self.checks.defined(id), now))
+                let mut handed = entry.handover(self.checks.defined(id), now);
+                handed.is_held = self.deploys.is_held(id);
+                (id.to_owned(), handed)
             })
             .collect_tree()
     }
@@ -75,6 +77,9 @@ impl Services {
         for definition in configured {
             let previous = handed.get(definition.id()).map(|service| self.previous(service, definition, now));
             self.insert_after(definition.clone(), previous, now);
+            if handed.get(definition.id()).is_some_and(|service| service.is_held) {
+                self.deploys.hold(definition.id(), now);
+            }
         }
     }
 

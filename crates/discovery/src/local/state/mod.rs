@@ -5,6 +5,7 @@
 //! changes continue meanwhile, and take precedence: the stored change is rejected if they leave no room for it.
 
 mod backlog;
+mod deploys;
 mod queue;
 mod restart;
 mod service_changes;
@@ -370,6 +371,7 @@ impl Local {
     pub fn poll(&mut self, now: Instant) -> Vec<Action> {
         if self.phase == Phase::Running {
             self.services.handle_deadlines(now);
+            self.services.advance_deploys(self.tags.is_drained(), now);
             self.update_failing_tag(now);
             self.announce_outputs(now);
         }

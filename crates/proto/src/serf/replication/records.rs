@@ -112,8 +112,9 @@ impl RecordSet {
     /// Checks a write against the role of this node.
     pub(super) fn authorize_write(&self, cx: &mut Context, write: &Write) -> Result<(), TrustError> {
         match &write.operation {
-            Operation::Value { key, .. } => {
-                cx.authorize_own("value", Need::Name(Right::Value, key.as_bytes()))
+            Operation::Value { key, .. } => cx.authorize_own("value", Need::of_value(key.as_bytes())),
+            Operation::DeletePrefix(prefix) if prefix.starts_with(trust::PLAN_PREFIX) => {
+                cx.authorize_own("value", Need::Admin)
             }
             Operation::DeletePrefix(prefix) => {
                 cx.authorize_own("value", Need::Prefix(Right::Value, prefix.as_bytes()))

@@ -26,7 +26,7 @@ pub use proof::{Proof, Signatures};
 pub use record::Invitation;
 #[doc(hidden)]
 pub use record::{Intent, Record};
-pub use role::{Right, Role};
 #[doc(hidden)]
-pub use role::{covers_name, covers_prefix, is_pattern};
+pub use role::{PLAN_PREFIX, covers_name, covers_prefix, is_pattern};
+pub use role::{Right, Role};
 pub use status::{Status, VerifiedMember};

@@ -9,7 +9,7 @@ use crate::serf::trust::error::TrustError;
 use crate::serf::trust::floor::Floor;
 use crate::serf::trust::proof::Proof;
 use crate::serf::trust::record::{Content, Intent, Invitation};
-use crate::serf::trust::role::{Right, Role, covers_name};
+use crate::serf::trust::role::{PLAN_PREFIX, Right, Role, covers_name};
 use crate::serf::trust::tag_syntax::is_service_tag;
 use crate::vec_map::{VecMap, VecSet};
 
@@ -40,6 +40,13 @@ impl<'a> Need<'a> {
         } else {
             Self::Name(Right::Query, name)
         }
+    }
+
+    pub(crate) fn of_value(key: &'a [u8]) -> Self {
+        let Some(rest) = key.strip_prefix(PLAN_PREFIX.as_bytes()) else {
+            return Self::Name(Right::Value, key);
+        };
+        Self::Name(Right::Deploy, rest.splitn(2, |byte| *byte == b'/').last().unwrap_or(rest))
     }
 
     fn check(self, role: &Role) -> Result<(), TrustError> {
@@ -162,7 +169,8 @@ impl Records {
         match content {
             Content::Role(new) => {
                 let mut old = self.roles.get(new.name()).into_iter().flat_map(Role::patterns);
-                old.any(|old| old.0 == Right::Value && !new.patterns().any(|new| new == old))
+                let writes_values = |right| matches!(right, Right::Value | Right::Deploy);
+                old.any(|old| writes_values(old.0) && !new.patterns().any(|new| new == old))
             }
             Content::DeletedRole(_) | Content::Revocation(_) | Content::Floor(_) => true,
             Content::Invitation(_) | Content::Intent(_) | Content::Collection(_) => false,
@@ -200,6 +208,6 @@ impl Records {
         if self.invitation(id)?.role == Role::ADMIN {
             return Ok(());
         }
-        self.authorize(id, writer, Need::Name(Right::Value, key)).map(drop)
+        self.authorize(id, writer, Need::of_value(key)).map(drop)
     }
 }

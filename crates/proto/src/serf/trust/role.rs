@@ -31,7 +31,14 @@ pub enum Right {
     /// Drain and restart the agents of the members with this name.
     #[display("maintain")]
     Maintain = 6,
+    /// Deploy the services with this name, in any case of letters, and set their minimum.
+    #[display("deploy")]
+    Deploy = 7,
 }
+
+/// The shared values under this prefix have the versions and the minimums of services, as `PREFIX/KIND/SERVICE`. Writing
+/// one takes [`Right::Deploy`] instead of [`Right::Value`], and the deletion of a shorter prefix spares them.
+pub const PLAN_PREFIX: &str = "_serf_service/";
 
 /// A name with rights. Cloning does not copy them.
 ///
@@ -84,7 +91,7 @@ impl Role {
         match right {
             _ if self.is_admin() => true,
             Right::Query if name.starts_with(INTERNAL_PREFIX.as_bytes()) => false,
-            Right::Service => {
+            Right::Service | Right::Deploy => {
                 let name = name.to_ascii_lowercase();
                 self.patterns_of(right).any(|pattern| covers_name(&pattern.to_ascii_lowercase(), &name))
             }

@@ -227,13 +227,23 @@ pub fn split(body: &[u8]) -> Option<(&str, &[u8])> {
 /// It has not, and this node enforces roles.
 #[cfg(feature = "trust")]
 pub fn authorize_call(serf: &Serf, request: &Request, right: Option<Right>) -> Result<(), TrustError> {
-    let Some(role) = &request.role else { return Ok(()) };
-    let result = match right {
+    authorize_role(serf, request, |role| match right {
         Some(right) => role.require(right, serf.name().as_bytes()),
         None => role.require_admin(),
-    };
+    })
+}
 
-    let Err(error) = result else { return Ok(()) };
+/// Like [`authorize_call`], with any check of the sender's role.
+///
+/// # Errors
+/// The check fails, and this node enforces roles.
+#[cfg(feature = "trust")]
+pub fn authorize_role(
+    serf: &Serf,
+    request: &Request,
+    check: impl FnOnce(&crate::trust::Role) -> Result<(), TrustError>,
+) -> Result<(), TrustError> {
+    let Some(Err(error)) = request.role.as_ref().map(check) else { return Ok(()) };
     serf.trust().record_refusal(request.from.clone(), error.clone());
     if serf.trust().is_enforcing() { Err(error) } else { Ok(()) }
 }

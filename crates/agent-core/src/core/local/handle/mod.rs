@@ -15,6 +15,7 @@ use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::check::service::{Origin, ServiceCheck};
 use serfdom_discovery::check::{Check, Outcome};
 use serfdom_discovery::definition::{Definition, NODE_ID};
+use serfdom_discovery::deploy::{Progress, Release};
 use serfdom_discovery::local::actions::Target;
 use serfdom_discovery::local::error::{NoRoomAfterReload, RegistryError};
 use serfdom_discovery::local::handover::HandedLocal;
@@ -239,11 +240,17 @@ impl LocalNode {
         });
         let warning = changed.await?;
 
-        if is_drained || self.service(id).is_none_or(|service| service.listed_weight() > 0) {
+        let Some(service) = self.service(id).filter(|service| !is_drained && service.is_drained) else {
             return Ok(warning);
+        };
+        let other = warning.map(|warning| format!("; {warning}")).unwrap_or_default();
+        if service.listed_weight() > 0 {
+            return Ok(Some(format!(
+                "the service stays out of rotation: {}{other}",
+                service.details().drain_reason
+            )));
         }
         let word = shell_argument(id, "ID");
-        let other = warning.map(|warning| format!("; {warning}")).unwrap_or_default();
         Ok(Some(format!(
             "the service stays out of rotation, because its weight is 0: run `serf services weight {word} \
              reset` on its member{other}"
@@ -266,6 +273,11 @@ impl LocalNode {
             Ok(local.set_weight(id, weight, now))
         });
         changed.await
+    }
+
+    /// Requests a release for the instances of the service with this name, or returns the progress of that request.
+    pub(crate) fn install(&self, service: &str, release: &Release) -> Progress {
+        self.request(|local, _| local.install(service, release))
     }
 
     // The agent

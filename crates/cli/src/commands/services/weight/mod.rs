@@ -12,7 +12,7 @@ use serfdom_client::remote::wire::DRAIN_TIMEOUT;
 use self::pool::Pool;
 use super::list::NOT_READ;
 use super::*;
-use crate::commands::slips::emptied_services;
+use crate::commands::slips::{emptied_services, require_minimums};
 
 pub(super) const FORMS: &str =
     "Write `serf services weight ID WEIGHT`, or `serf services weight NAME TAG=WEIGHT...`.";
@@ -101,6 +101,15 @@ impl Target {
 
 pub(super) async fn run(arguments: &[&str], flags: &Flags, out: &mut Output) -> Result {
     match *arguments {
+        [name, "reset"]
+            if flags.is_on("cluster") && flags.given("node").is_none() && flags.given("where").is_none() =>
+        {
+            reset_all(&parse_options(flags, selection(&[name], flags)?)?, out).await
+        }
+        _ if flags.is_on("cluster") => Err(Failure::Usage(
+            "-cluster resets all weights of a service. Write `serf services weight -cluster NAME reset`."
+                .into(),
+        )),
         [id, weight] if !weight.contains('=') => {
             set_by_id(id, parse_weight(weight)?, &parse_options(flags, Selection::default())?, out).await
         }
@@ -175,10 +184,33 @@ async fn set_by_id(id: &str, weight: Option<u16>, options: &Options<'_>, out: &m
 
         step.targets = found;
         if options.is_dry_run {
-            return preview(&mut pool, &[step], options, out);
+            return preview(&agent, &mut pool, &[step], options, out).await;
         }
     }
     apply(&agent, &[step], options, out).await
+}
+
+/// Ends a canary. An instance with the weight 0 may have the version that was rejected, so it stays out.
+async fn reset_all(options: &Options<'_>, out: &mut Output) -> Result {
+    let agent = connect(options.flags).await?;
+    let mut pool = Pool::request(&agent, &options.selection, &[]).await?;
+
+    let (standby, others): (Vec<_>, Vec<_>) = pool.selected().partition(|instance| instance.weight == 0);
+    for target in standby.into_iter().map(Target::of) {
+        let [node, id] =
+            [(&target.node, "NODE"), (&target.id, "ID")].map(|(text, word)| shell_argument(text, word));
+        info::warn(&format!(
+            "the {} keeps the weight 0. To give it traffic, run `serf services weight -node={node} {id} reset`",
+            target.title()
+        ));
+    }
+
+    let steps = [Step { weight: None, targets: others.into_iter().map(Target::of).collect() }];
+    if options.is_dry_run {
+        preview(&agent, &mut pool, &steps, options, out).await
+    } else {
+        apply(&agent, &steps, options, out).await
+    }
 }
 
 async fn set_by_tags(
@@ -193,7 +225,7 @@ async fn set_by_tags(
     let mut pool = Pool::request(&agent, &options.selection, &nodes).await?;
     let steps = assignments.plan(name, &pool)?;
     if options.is_dry_run {
-        preview(&mut pool, &steps, options, out)?;
+        preview(&agent, &mut pool, &steps, options, out).await?;
         if steps.iter().all(|step| step.weight.is_some()) {
             print_shares(assignments, &pool, options, out);
         }
@@ -273,10 +305,16 @@ fn highest_first(weights: &[(&str, Option<u16>)], groups: &[Vec<&InstanceDocumen
 }
 
 /// Prints the steps, and applies them to the pool only.
-fn preview(pool: &mut Pool, steps: &[Step], options: &Options<'_>, out: &mut Output) -> Result {
+async fn preview(
+    agent: &Client,
+    pool: &mut Pool,
+    steps: &[Step],
+    options: &Options<'_>,
+    out: &mut Output,
+) -> Result {
     for step @ Step { weight, targets } in steps {
         if *weight == Some(0) && !options.allows_outage {
-            require_other_instance(step, &pool.instances)?;
+            require_other_instance(agent, step, &pool.instances).await?;
         }
         pool.simulate(step);
 
@@ -312,7 +350,8 @@ async fn apply(agent: &Client, steps: &[Step], options: &Options<'_>, out: &mut 
         }
         if step.weight == Some(0) && !options.allows_outage {
             let what = "Error counting the other instances (-allow-outage skips that)";
-            require_other_instance(step, &request(what, services::instances(agent, selection)).await?)?;
+            require_other_instance(agent, step, &request(what, services::instances(agent, selection)).await?)
+                .await?;
         }
 
         failures.extend(apply_step(agent, selection, step, out).await);
@@ -320,7 +359,8 @@ async fn apply(agent: &Client, steps: &[Step], options: &Options<'_>, out: &mut 
     exit_code(failures.is_empty())
 }
 
-fn require_other_instance(step: &Step, instances: &[InstanceDocument]) -> Result {
+async fn require_other_instance(agent: &Client, step: &Step, instances: &[InstanceDocument]) -> Result {
+    require_minimums(agent, instances, |instance| step.covers(instance)).await?;
     let emptied = emptied_services(instances, |instance| step.covers(instance));
     let Some(name) = emptied.first().map(escape_control) else { return Ok(()) };
     Err(format!(

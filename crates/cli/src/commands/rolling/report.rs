@@ -1,4 +1,4 @@
-//! The output of `-results` and `-at-a-time`: one record for each node.
+//! The output of `serf deploy`, `-results` and `-at-a-time`: one record for each node.
 
 use serfdom_client::remote::queries::{HandlerResult, HandlerStatus};
 
@@ -8,21 +8,21 @@ use super::*;
 const FAILURE_LINES: usize = 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Status {
+pub(crate) enum Status {
     Ok,
     Failed,
     Skipped,
 }
 
 /// What has happened on one node.
-pub(super) struct Outcome {
-    pub(super) status: Status,
+pub(crate) struct Outcome {
+    pub(crate) status: Status,
     /// Whether a restart of an agent can explain the failure: a signal has ended the handler, or its result is lost.
-    pub(super) is_interrupted: bool,
+    pub(crate) is_interrupted: bool,
     /// Why the node has failed or was skipped.
-    reason: String,
+    pub(crate) reason: String,
     exit_code: Option<i32>,
-    output: String,
+    pub(crate) output: String,
     /// The number of bytes before `output` that the node has left out.
     omitted_bytes: u64,
 }
@@ -39,25 +39,25 @@ impl Outcome {
         }
     }
 
-    pub(super) fn failed(reason: impl Into<String>) -> Self {
+    pub(crate) fn failed(reason: impl Into<String>) -> Self {
         Self::new(Status::Failed, reason.into())
     }
 
     /// A failure of a node whose handler may have succeeded.
-    pub(super) fn unknown(reason: impl Into<String>) -> Self {
+    pub(crate) fn unknown(reason: impl Into<String>) -> Self {
         Self { is_interrupted: true, ..Self::failed(reason) }
     }
 
-    pub(super) fn skipped(reason: impl Into<String>) -> Self {
+    pub(crate) fn skipped(reason: impl Into<String>) -> Self {
         Self::new(Status::Skipped, reason.into())
     }
 
     /// An ordinary response, which has no exit code.
-    pub(super) fn response(text: &str) -> Self {
+    pub(crate) fn response(text: &str) -> Self {
         Self { output: text.to_owned(), ..Self::new(Status::Ok, String::new()) }
     }
 
-    pub(super) fn of(result: HandlerResult) -> Self {
+    pub(crate) fn of(result: HandlerResult) -> Self {
         let HandlerResult { status, reason, exit_code, output, omitted_bytes, .. } = result;
         let status = match status {
             HandlerStatus::Ok => Status::Ok,
@@ -70,12 +70,12 @@ impl Outcome {
     }
 
     /// Turns an interrupted handler into a success. The output stays.
-    pub(super) fn succeed(&mut self) {
+    pub(crate) fn succeed(&mut self) {
         self.status = Status::Ok;
     }
 
     /// Turns a success into a failure. The exit code and the output stay.
-    pub(super) fn fail(&mut self, reason: String) {
+    pub(crate) fn fail(&mut self, reason: String) {
         self.status = Status::Failed;
         self.reason = reason;
     }
@@ -83,7 +83,7 @@ impl Outcome {
 
 /// How much of a handler's output the text has. JSON has all of it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Detail {
+pub(crate) enum Detail {
     /// All lines.
     Full,
     /// One line for a success, and the last lines of a failure.
@@ -91,21 +91,21 @@ pub(super) enum Detail {
 }
 
 /// Prints and counts the outcomes.
-pub(super) struct Report {
+pub(crate) struct Report {
     detail: Detail,
-    pub(super) total: usize,
+    pub(crate) total: usize,
     ok: usize,
-    pub(super) failed: usize,
+    pub(crate) failed: usize,
     skipped: usize,
 }
 
 impl Report {
-    pub(super) fn new(total: usize, detail: Detail) -> Self {
+    pub(crate) fn new(total: usize, detail: Detail) -> Self {
         Self { detail, total, ok: 0, failed: 0, skipped: 0 }
     }
 
     /// Counts a node and prints its record.
-    pub(super) fn print(&mut self, node: &Text, outcome: &Outcome, took: Duration, out: &mut Output) {
+    pub(crate) fn print(&mut self, node: &Text, outcome: &Outcome, took: Duration, out: &mut Output) {
         let (count, status) = match outcome.status {
             Status::Ok => (&mut self.ok, "ok"),
             Status::Failed => (&mut self.failed, "failed"),
@@ -135,14 +135,18 @@ impl Report {
         out.record(text, &document);
     }
 
-    /// Prints the totals. Fails if a node has failed, or if all were skipped.
-    pub(super) fn finish(&self, out: &mut Output) -> Result {
+    pub(crate) fn print_totals(&self, out: &mut Output) {
         let Self { ok, failed, skipped, .. } = self;
         out.line_unless_json(format!("{ok} ok, {failed} failed, {skipped} skipped"));
-        if ok + failed == 0 {
+    }
+
+    /// Prints the totals. Fails if a node has failed, or if all were skipped.
+    pub(crate) fn finish(&self, out: &mut Output) -> Result {
+        self.print_totals(out);
+        if self.ok + self.failed == 0 {
             return Err("Error: there is no member to query; see `serf members`".into());
         }
-        exit_code(*failed == 0)
+        exit_code(self.failed == 0)
     }
 
     fn text(&self, start: &str, outcome: &Outcome, seconds: f64, is_terminal: bool) -> String {

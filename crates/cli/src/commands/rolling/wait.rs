@@ -8,7 +8,7 @@ use super::*;
 use crate::output::progress;
 
 /// Time between two requests to the agent.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two costly looks: a test attempts all checks of a member, and a plan lists all instances.
 const SLOW_INTERVAL: Duration = Duration::from_millis(500);
 /// A shorter wait prints no progress.
@@ -16,7 +16,7 @@ const QUIET_TIME: Duration = Duration::from_millis(300);
 
 /// Why a wait goes on.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Obstacle {
+pub(crate) enum Obstacle {
     /// The agent lists this problem of the member.
     #[error("{}", .0.reason)]
     Listed(Problem),
@@ -48,6 +48,13 @@ pub(super) enum Obstacle {
 }
 
 impl Obstacle {
+    pub(crate) fn of_failure(failure: Failure) -> Self {
+        match failure {
+            Failure::Message(message) => Self::NoMemberList(message.replacen("Error", "error", 1)),
+            _ => Self::SilentAgent,
+        }
+    }
+
     /// The time until the next look.
     fn pause(&self) -> Duration {
         match self {
@@ -63,7 +70,7 @@ impl Obstacle {
 }
 
 /// Calls `look` with the remaining time until it succeeds, and at least once. The error is the last obstacle.
-pub(super) async fn retry<T>(
+pub(crate) async fn retry<T>(
     limit: GoDuration,
     subject: &str,
     mut look: impl AsyncFnMut(Duration) -> Result<T, Obstacle>,

@@ -1,8 +1,8 @@
 //! Decides which members a batch of a rolling deploy can take out of rotation without an outage.
 //!
 //! Members that can replace each other form a *group*, usually because they run the same service. A batch may
-//! take a member only if each protected group that the member serves keeps another one in rotation. Taking a
-//! member counts it as out at once, so two members of one batch can't stand in for each other.
+//! take a member only if each protected group that the member serves keeps another one in rotation, or as many
+//! instances as its minimum. Taking a member counts it as out at once, so two members of one batch can't stand in for each other.
 //!
 //! The agent's list can be out of date, so a replacement that looks healthy may have just failed. The deploy
 //! therefore tests a few replacements directly before it relies on them, and a member that doesn't answer
@@ -20,14 +20,12 @@ use serfdom_client::remote::services::InstanceDocument;
 
 use super::*;
 
-/// The number of members or services that a message names.
-const NAMES_SHOWN: usize = 5;
 /// The number of members of a group that are tested at a time. With one, a slow member would delay each batch.
 const TESTS_PER_GROUP: usize = 3;
 
 /// Members that can replace each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Group {
+pub(crate) enum Group {
     /// All members of the cluster with this service. The name is in lower case.
     Service(String),
     /// The selected members that have no service, or all members that only tags select.
@@ -45,7 +43,7 @@ impl fmt::Display for Group {
 
 /// The state of a member, in the order of a deploy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
+pub(crate) enum Rank {
     /// The member is out of service, or an instance has a fault.
     Broken,
     /// An instance is drained. A failed deploy leaves it so.
@@ -53,21 +51,37 @@ pub(super) enum Rank {
     Healthy,
 }
 
-/// A member is the last of a group that is in service.
-#[derive(Debug, thiserror::Error)]
-#[error("{member} is the last healthy member of {group}; {others}")]
-pub(super) struct Outage {
+/// A group can't spare a member.
+#[derive(Debug)]
+pub(crate) struct Outage {
     member: String,
     group: Group,
     /// A phrase about the other members of the group.
     others: String,
+    minimum: usize,
 }
+
+impl fmt::Display for Outage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { member, group, others, minimum } = self;
+        match minimum {
+            0 | 1 => write!(f, "{member} is the last healthy member of {group}; {others}"),
+            _ => write!(f, "without {member}, {group} would be below its minimum of {minimum}; {others}"),
+        }
+    }
+}
+
+impl std::error::Error for Outage {}
 
 /// The groups of a cluster at one time.
 #[derive(Clone, Default)]
-pub(super) struct Capacity {
+pub(crate) struct Capacity {
     /// The members of each group, with the reason if they are out of service.
     groups: VecMap<Group, VecMap<String, Option<String>>>,
+    /// The number of healthy instances that a member adds to a service.
+    sizes: BTreeMap<(Group, String), usize>,
+    /// By the name of the service.
+    pub(crate) minimums: BTreeMap<String, usize>,
     /// The worst state of each member.
     ranks: VecMap<String, Rank>,
     /// The members that have answered a test, or whose agents have no tests.
@@ -78,7 +92,7 @@ pub(super) struct Capacity {
 
 impl Capacity {
     /// `instances` are those of the whole cluster.
-    pub(super) fn new(selected: &BTreeMap<String, Availability>, instances: &[InstanceDocument]) -> Self {
+    pub(crate) fn new(selected: &BTreeMap<String, Availability>, instances: &[InstanceDocument]) -> Self {
         let mut capacity = Self::default();
         for instance in instances {
             capacity.add_instance(instance);
@@ -108,9 +122,11 @@ impl Capacity {
         let worst = self.ranks.entry(instance.node.clone()).or_insert(rank);
         *worst = rank.min(*worst);
 
-        // A handler can stop all instances of its member, so they count as one.
-        let members = self.groups.entry(Group::Service(instance.name.to_ascii_lowercase())).or_default();
+        // A deploy takes all instances of its member at once.
+        let group = Group::Service(instance.name.to_ascii_lowercase());
+        let members = self.groups.entry(group.clone()).or_default();
         if rank == Rank::Healthy {
+            *self.sizes.entry((group, instance.node.clone())).or_default() += 1;
             members.insert(instance.node.clone(), None);
         } else {
             members.entry(instance.node.clone()).or_insert_with(|| Some(instance.status.clone()));
@@ -118,7 +134,7 @@ impl Capacity {
     }
 
     /// Puts all selected members into [`Group::Selection`]. A member is in service there if all its instances are.
-    pub(super) fn group_selection(&mut self, selected: &BTreeMap<String, Availability>) {
+    pub(crate) fn group_selection(&mut self, selected: &BTreeMap<String, Availability>) {
         // A single member gets no warning if other members have its services.
         if selected.len() < 2 {
             return;
@@ -137,7 +153,7 @@ impl Capacity {
 
     /// Counts a member as out of service unless it is alive in this member list.
     /// An agent that is cut off lists its silent members as failed, but still reports their instances as passing.
-    pub(super) fn require_alive(&mut self, listed: &[Member]) {
+    pub(crate) fn require_alive(&mut self, listed: &[Member]) {
         let alive = listed.iter().filter(|member| member.status() == Status::Alive);
         let alive: VecSet<_> = alive.map(|member| member.name.to_string()).collect();
 
@@ -149,29 +165,47 @@ impl Capacity {
         }
     }
 
-    pub(super) fn rank(&self, member: &str) -> Rank {
+    pub(crate) fn rank(&self, member: &str) -> Rank {
         self.ranks.get(member).copied().unwrap_or(Rank::Healthy)
     }
 
-    /// The groups with several members, in service or not.
-    pub(super) fn redundant_groups(&self) -> impl Iterator<Item = Group> {
-        self.groups.iter().filter(|(_, members)| members.len() > 1).map(|(group, _)| group.clone())
+    /// The groups with a minimum, or with several members, in service or not.
+    pub(crate) fn redundant_groups(&self) -> impl Iterator<Item = Group> {
+        self.groups
+            .iter()
+            .filter(|(group, members)| members.len() > 1 || self.minimum(group) > 0)
+            .map(|(group, _)| group.clone())
     }
 
-    /// Counts a member as out of service, unless it is the last one in service of a `protected` group.
+    fn minimum(&self, group: &Group) -> usize {
+        let Group::Service(name) = group else { return 0 };
+        self.minimums.get(name).copied().unwrap_or_default()
+    }
+
+    /// Whether these members alone keep a group in service.
+    fn suffice<'a>(&self, group: &Group, members: impl Iterator<Item = &'a String>) -> bool {
+        let size = |name: &String| self.sizes.get(&(group.clone(), name.clone())).copied().unwrap_or(1);
+        let needed = self.minimum(group).max(1);
+        members.take(needed).map(size).sum::<usize>() >= needed
+    }
+
+    /// Counts a member as out of service, unless a `protected` group can't spare it.
     /// Returns a warning if it is the last one of another group.
-    pub(super) fn take(&mut self, member: &str, protected: &VecSet<Group>) -> Result<Option<String>, Outage> {
+    pub(crate) fn take(&mut self, member: &str, protected: &VecSet<Group>) -> Result<Option<String>, Outage> {
         let mut unprotected = Vec::new();
         for (group, members) in &self.groups {
             let is_in_service = members.get(member).is_some_and(Option::is_none);
-            if !is_in_service || self.replacements(members).any(|name| name != member) {
+            if !is_in_service
+                || self.suffice(group, self.replacements(members).filter(|name| *name != member))
+            {
                 continue;
             }
             if protected.contains(group) {
                 return Err(Outage {
                     member: member.to_owned(),
                     group: group.clone(),
-                    others: self.out_of_service(members, member),
+                    others: self.out_of_service(members, member, self.minimum(group)),
+                    minimum: self.minimum(group),
                 });
             }
             unprotected.push(group.to_string());
@@ -187,13 +221,11 @@ impl Capacity {
             return Ok(None);
         }
         let groups = first_of(&unprotected, NAMES_SHOWN);
-        Ok(Some(format!(
-            "no other member can replace {member} in {groups}, so its handler may cause an outage"
-        )))
+        Ok(Some(format!("no other member can replace {member} in {groups}, so this may cause an outage")))
     }
 
-    /// The members to test next. It is empty when each `protected` group that loses a member keeps a tested one.
-    pub(super) fn untested_replacements(&self, batch: &[Text], protected: &VecSet<Group>) -> Vec<String> {
+    /// The members to test next. It is empty when each `protected` group that loses a member keeps enough tested ones.
+    pub(crate) fn untested_replacements(&self, batch: &[Text], protected: &VecSet<Group>) -> Vec<String> {
         let batch: VecSet<_> = batch.iter().map(Text::to_string).collect();
 
         let mut untested = Vec::new();
@@ -203,17 +235,17 @@ impl Capacity {
                 continue;
             }
 
-            let others: Vec<&String> =
-                self.replacements(members).filter(|name| !batch.contains(*name)).collect();
-            if !others.iter().any(|name| self.tested.contains(*name)) {
-                untested.extend(others.into_iter().take(TESTS_PER_GROUP).cloned());
+            let others = self.replacements(members).filter(|name| !batch.contains(*name));
+            let (tested, others): (Vec<_>, Vec<_>) = others.partition(|name| self.tested.contains(*name));
+            if !self.suffice(group, tested.into_iter()) {
+                untested.extend(others.into_iter().take(TESTS_PER_GROUP.max(self.minimum(group))).cloned());
             }
         }
         untested
     }
 
     /// Applies the result of a member's availability test.
-    pub(super) fn record_test(&mut self, member: String, result: MemberResult<Availability>) {
+    pub(crate) fn record_test(&mut self, member: String, result: MemberResult<Availability>) {
         match result {
             Ok(Ok(now)) => {
                 self.record_losses(&member, &now);
@@ -262,7 +294,7 @@ impl Capacity {
     }
 
     /// A phrase about the members of a group that cannot replace the `last` one.
-    fn out_of_service(&self, members: &VecMap<String, Option<String>>, last: &str) -> String {
+    fn out_of_service(&self, members: &VecMap<String, Option<String>>, last: &str, minimum: usize) -> String {
         let mut names = Vec::new();
         for (name, reason) in members {
             if name != last
@@ -272,6 +304,9 @@ impl Capacity {
             }
         }
 
+        if names.is_empty() && minimum > 0 {
+            return "it has no instance to spare, so add one or lower its minimum".to_owned();
+        }
         if names.is_empty() {
             return "the other members have left it".to_owned();
         }
@@ -314,6 +349,20 @@ mod tests {
 
         assert_eq!(batch(cluster(&lines[..3]), "a b c"), "a b");
         assert_eq!(batch(cluster(&lines), "a b c"), "a c");
+    }
+
+    #[test]
+    fn minimum_counts_instances() {
+        let with_minimum = |minimum, lines: &[&str]| Capacity {
+            minimums: [("web".into(), minimum)].into(),
+            ..cluster(lines)
+        };
+        let lines = ["a web passing", "b web passing", "c web passing", "c web passing", "d web failing"];
+
+        assert_eq!(batch(with_minimum(3, &lines), "a b c d"), "a d");
+        assert_eq!(batch(with_minimum(2, &lines), "a b c"), "a b");
+        assert_eq!(batch(with_minimum(3, &lines), "c"), "");
+        assert_eq!(batch(with_minimum(1, &lines[..1]), "a"), "");
     }
 
     #[test]

@@ -5,17 +5,16 @@ use serfdom_client::remote::CallError;
 use serfdom_client::remote::queries::{self, Availability, MemberError};
 use tokio::sync::Mutex;
 
-use super::execution::Execution;
 use super::wait::{Obstacle, retry};
 use super::*;
 
 /// The availability of members, by name.
-pub(super) type Listing = BTreeMap<String, Availability>;
+pub(crate) type Listing = BTreeMap<String, Availability>;
 
-pub(super) struct Recovery<'a> {
+pub(crate) struct Recovery<'a> {
     flags: &'a Flags,
     /// `-health-timeout`. With zero, nothing waits.
-    pub(super) limit: GoDuration,
+    pub(crate) limit: GoDuration,
     /// It is replaced after an error: a handler may restart this agent too.
     agent: Mutex<Client>,
 }
@@ -23,14 +22,14 @@ pub(super) struct Recovery<'a> {
 /// A member that has handled the query is not in service again within `-health-timeout`.
 #[derive(Debug, thiserror::Error)]
 #[error("not in service after {limit}: {obstacle}")]
-pub(super) struct NotReturned {
+pub(crate) struct NotReturned {
     limit: GoDuration,
     obstacle: Obstacle,
 }
 
 /// Why the next batch must not start, although each node of this one has its record.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum OutOfService {
+pub(crate) enum OutOfService {
     #[error("the handler of {node} has not ended after another {limit}")]
     HandlerRuns { node: Text, limit: GoDuration },
     #[error("{node} is {cause}")]
@@ -40,18 +39,12 @@ pub(super) enum OutOfService {
 }
 
 impl<'a> Recovery<'a> {
-    pub(super) fn new(flags: &'a Flags, agent: &Client) -> Result<Self> {
-        let limit = flags.duration("health-timeout");
-        if limit.as_nanos() < 0 {
-            return Err(
-                "Error: -health-timeout is negative; set it to how long a node may take to recover".into()
-            );
-        }
-        Ok(Self { flags, limit, agent: Mutex::new(agent.clone()) })
+    pub(crate) fn new(options: &Options<'a>, agent: &Client) -> Self {
+        Self { flags: options.flags, limit: options.health_timeout, agent: Mutex::new(agent.clone()) }
     }
 
     /// Waits for a member that has handled the query. `is_testable` is whether it answers calls.
-    pub(super) async fn of_member(
+    pub(crate) async fn of_member(
         &self,
         name: &str,
         before: &Availability,
@@ -88,13 +81,13 @@ impl<'a> Recovery<'a> {
     }
 
     /// Waits for a handler that runs beyond `-timeout`. It can still take its member out of service.
-    pub(super) async fn of_handler(
+    pub(crate) async fn of_handler(
         &self,
-        execution: &Execution<'_>,
         node: &Text,
+        is_running: impl AsyncFn() -> bool,
     ) -> Result<(), OutOfService> {
         let look = async |_: Duration| -> Result<(), Obstacle> {
-            if execution.is_running(node).await { Err(Obstacle::HandlerRuns) } else { Ok(()) }
+            if is_running().await { Err(Obstacle::HandlerRuns) } else { Ok(()) }
         };
 
         let waited = self.wait(&node.to_string(), look).await;
@@ -103,7 +96,7 @@ impl<'a> Recovery<'a> {
 
     /// Waits for all members of a listing, and then updates it. A drain or a leave is the decision of an operator, and
     /// does not count.
-    pub(super) async fn of_all(&self, before: &mut Listing) -> Result<(), OutOfService> {
+    pub(crate) async fn of_all(&self, before: &mut Listing) -> Result<(), OutOfService> {
         let names = before.keys().cloned().collect_tree();
 
         let look = async |_: Duration| -> Result<(), Obstacle> {
@@ -135,8 +128,22 @@ impl<'a> Recovery<'a> {
     }
 
     /// The latest connection to the agent.
-    pub(super) async fn agent(&self) -> Client {
+    pub(crate) async fn agent(&self) -> Client {
         self.agent.lock().await.clone()
+    }
+
+    /// Sends a call, and replaces the connection if it has failed.
+    pub(crate) async fn call<T>(
+        &self,
+        call: impl AsyncFnOnce(&Client) -> Result<T, CallError>,
+    ) -> Result<T, Obstacle> {
+        let result = timeout(TIMEOUT, call(&self.agent().await)).await.map_err(|_| Obstacle::SilentAgent)?;
+        if result.is_err()
+            && let Ok(connection) = reconnect(self.flags).await
+        {
+            *self.agent.lock().await = connection;
+        }
+        result.map_err(|error| Obstacle::NoMemberList(error.to_string()))
     }
 
     /// The availability of each of these members, as the agent lists it.
@@ -147,7 +154,7 @@ impl<'a> Recovery<'a> {
     }
 
     /// Whether the agent lists a member as failed, leaving or left.
-    pub(super) async fn is_gone(&self, node: &Text) -> Result<bool, Obstacle> {
+    pub(crate) async fn is_gone(&self, node: &Text) -> Result<bool, Obstacle> {
         let filter =
             MembersFilteredRequest { status: "(?:failed|leaving|left)".into(), ..Default::default() };
 

@@ -13,32 +13,44 @@ use super::capacity::{Capacity, Group, Outage, Rank};
 use super::recovery::Listing;
 use super::wait::Obstacle;
 use super::*;
+use crate::commands::slips::minimums;
 
 /// Time limit for the test of one replacement.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Minimum time for all tests of one plan. It applies when less of `-health-timeout` is left.
 const TESTS_TIME_MIN: Duration = Duration::from_secs(5);
 
-pub(super) struct Planner<'a> {
-    pub(super) flags: &'a Flags,
-    pub(super) query: &'a QueryRequest,
-    pub(super) selector: &'a MemberSelector,
-    pub(super) size: usize,
+pub(crate) struct Planner<'a> {
+    pub(crate) options: &'a Options<'a>,
+    pub(crate) scope: Scope<'a>,
     /// The names of all selected members.
-    pub(super) selected: BTreeSet<String>,
+    pub(crate) selected: BTreeSet<String>,
     /// A node that goes after all others, in a batch of its own.
-    pub(super) last: Option<Text>,
+    pub(crate) last: Option<Text>,
     /// The groups that must keep a member in service. A group stays here if it shrinks to one member during the deploy.
-    pub(super) protected: VecSet<Group>,
+    protected: VecSet<Group>,
+}
+
+/// The members that a deploy is for, and what it takes out of rotation on them.
+pub(crate) struct Scope<'a> {
+    pub(crate) selector: &'a MemberSelector,
+    /// Passes the live members that the deploy may be for.
+    pub(crate) alive: MembersFilteredRequest,
+    /// Whether the operator has named each member, so that none is skipped.
+    pub(crate) are_named: bool,
+    /// Whether tags, and no service, name the members that replace each other.
+    pub(crate) is_by_tags: bool,
+    /// The only service that is affected. A handler can stop all of its member.
+    pub(crate) service: Option<&'a str>,
 }
 
 /// The next step of a deploy.
-pub(super) struct Plan {
+pub(crate) struct Plan {
     /// A new connection. The agent keeps each query until its timeout, or until the connection closes.
-    pub(super) agent: Client,
+    pub(crate) agent: Client,
     /// The availability of all selected members.
-    pub(super) listing: Listing,
-    pub(super) batch: Batch,
+    pub(crate) listing: Listing,
+    pub(crate) batch: Batch,
 }
 
 /// The current state of the selected members.
@@ -50,17 +62,21 @@ struct Survey {
 }
 
 #[derive(Default)]
-pub(super) struct Batch {
+pub(crate) struct Batch {
     /// Empty only if all remaining nodes are skipped.
-    pub(super) nodes: Vec<Text>,
+    pub(crate) nodes: Vec<Text>,
     /// The reason for each node that is skipped.
-    pub(super) skipped: VecMap<Text, &'static str>,
-    pub(super) warnings: Vec<String>,
+    pub(crate) skipped: VecMap<Text, &'static str>,
+    pub(crate) warnings: Vec<String>,
 }
 
-impl Planner<'_> {
+impl<'a> Planner<'a> {
+    pub(crate) fn new(options: &'a Options<'a>, scope: Scope<'a>) -> Self {
+        Self { options, scope, selected: BTreeSet::new(), last: None, protected: VecSet::new() }
+    }
+
     /// Fails if the agent has no complete member list, or if each remaining node would cause an outage.
-    pub(super) async fn plan(&mut self, remaining: &[Text], time_left: Duration) -> Result<Plan, Obstacle> {
+    pub(crate) async fn plan(&mut self, remaining: &[Text], time_left: Duration) -> Result<Plan, Obstacle> {
         let deadline = Instant::now() + time_left.max(TESTS_TIME_MIN);
         let Survey { agent, listing, alive, capacity } = self.survey().await?;
 
@@ -70,7 +86,7 @@ impl Planner<'_> {
     }
 
     /// All batches, if each member stays as healthy as it is listed now. No member is asked to test its checks.
-    pub(super) async fn preview(&mut self, mut remaining: Vec<Text>) -> Result<Preview, Obstacle> {
+    pub(crate) async fn preview(&mut self, mut remaining: Vec<Text>) -> Result<Preview, Obstacle> {
         let Survey { alive, capacity, .. } = self.survey().await?;
 
         let mut preview = Preview::default();
@@ -80,6 +96,7 @@ impl Planner<'_> {
                 Err(outage) => {
                     let reason = format!("unless another member recovers, the deploy stops because {outage}");
                     preview.skipped.extend(remaining.iter().map(|node| (node.to_string(), reason.clone())));
+                    preview.is_blocked = true;
                     break;
                 }
             };
@@ -98,22 +115,26 @@ impl Planner<'_> {
 
     async fn survey(&mut self) -> Result<Survey, Obstacle> {
         // All requests use one connection, so a restart of the agent cannot shorten the later lists unnoticed.
-        let agent = reconnect(self.flags).await.map_err(no_member_list)?;
-        let all_instances = complete_instances(&agent).await?;
+        let agent = reconnect(self.options.flags).await.map_err(Obstacle::of_failure)?;
+        let selection = Selection::new(self.scope.service.map(str::to_owned), Vec::new());
+        let all_instances = complete_instances(&agent, &selection).await?;
         let alive = self
+            .scope
             .selector
-            .members(&agent, member_filter(self.query, "alive"))
+            .members(&agent, self.scope.alive.clone())
             .await
-            .map_err(no_member_list)?;
+            .map_err(Obstacle::of_failure)?;
         let listing = older::availability(&agent, &self.selected).await.map_err(Obstacle::AgentNotReached)?;
         let all_members = agent.members().await.map_err(Obstacle::AgentNotReached)?;
 
         let mut capacity = Capacity::new(&listing, &all_instances);
-        if self.selects_by_tags() {
+        if self.scope.is_by_tags {
             capacity.group_selection(&listing);
         }
         capacity.require_alive(&all_members);
-        if !self.flags.is_on("allow-outage") {
+        if !self.options.allows_outage {
+            capacity.minimums =
+                minimums(&agent).await.map_err(|error| Obstacle::NoMemberList(error.to_string()))?;
             self.protected.extend(capacity.redundant_groups());
         }
         Ok(Survey { agent, listing, alive, capacity })
@@ -152,16 +173,10 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether tags, and no service, name the members that replace each other.
-    fn selects_by_tags(&self) -> bool {
-        let is_given = |name: &str| self.flags.given(name).is_some();
-        (is_given("where") || is_given("tag")) && !is_given("service")
-    }
-
     fn choose(&self, remaining: &[Text], alive: &[Member], mut capacity: Capacity) -> Result<Batch, Outage> {
         let alive: VecMap<&Text, &Member> = alive.iter().map(|member| (&member.name, member)).collect();
         let skip_reason = |node: &Text| match alive.get(node) {
-            _ if self.query.filter_nodes.is_some() => None,
+            _ if self.scope.are_named => None,
             None => Some("the member is not alive, or no longer matches"),
             Some(member) if Verdict::of_tags_of(member).has(HealthStatus::Drained) => {
                 Some("the member is drained")
@@ -181,7 +196,7 @@ impl Planner<'_> {
         let mut batch = Batch::default();
         let mut first_outage: Option<Outage> = None;
         for node in order {
-            if batch.nodes.len() == self.size {
+            if batch.nodes.len() == self.options.batch_size {
                 break;
             }
             if let Some(reason) = skip_reason(&node) {
@@ -219,23 +234,19 @@ async fn test_member(agent: &Client, name: &str, deadline: Instant) -> MemberRes
     Ok(Err(MemberError::Unanswered("no answer in time".to_owned())))
 }
 
-/// All instances of the cluster. Fails unless the agent has all members and their services.
-async fn complete_instances(agent: &Client) -> Result<Vec<InstanceDocument>, Obstacle> {
-    match instances(agent, &Selection::default()).await {
+/// Fails unless the agent has all members and their services.
+async fn complete_instances(
+    agent: &Client,
+    selection: &Selection,
+) -> Result<Vec<InstanceDocument>, Obstacle> {
+    match instances(agent, selection).await {
         Ok(all) => Ok(all),
         // HashiCorp's agent and Serfdom 0.1.0 (`48e933f`) have no services.
         Err(CallError::Unsupported) => {
-            require_complete_members(agent).await.map_err(no_member_list)?;
+            require_complete_members(agent).await.map_err(Obstacle::of_failure)?;
             Ok(Vec::new())
         }
         Err(error) => Err(Obstacle::NoMemberList(error.to_string())),
-    }
-}
-
-fn no_member_list(failure: Failure) -> Obstacle {
-    match failure {
-        Failure::Message(message) => Obstacle::NoMemberList(message.replacen("Error", "error", 1)),
-        _ => Obstacle::SilentAgent,
     }
 }
 
@@ -266,14 +277,19 @@ mod tests {
         let alive = names.map(|name| Member { name: name.into(), ..Member::default() });
         let capacity = Capacity::new(&listing, &[]);
 
-        let flags = COMMAND.parse(&[]).expect("no flags");
-        let query = QueryRequest::default();
-        let selector = MemberSelector::of(&flags).expect("no selector");
+        let flags = query::COMMAND.parse(&[]).expect("no flags");
+        let options = Options { batch_size: 2, ..Options::of(&flags).expect("the defaults") };
+        let selector = MemberSelector::default();
+        let alive_filter = MembersFilteredRequest::default();
         let planner = Planner {
-            flags: &flags,
-            query: &query,
-            selector: &selector,
-            size: 2,
+            options: &options,
+            scope: Scope {
+                selector: &selector,
+                alive: alive_filter,
+                are_named: false,
+                is_by_tags: false,
+                service: None,
+            },
             selected: listing.into_keys().collect(),
             last: last.map(Text::from),
             protected: capacity.redundant_groups().collect(),

@@ -1,0 +1,136 @@
+//! The steps of `serf deploy`, and the minimum of a service.
+
+use std::time::Duration;
+
+use serfdom::proto::serf::Readiness;
+use serfdom::trust::Right;
+use serfdom_client::remote::Call;
+use serfdom_client::remote::deploys::{
+    CheckDeploy, FinishDeploy, GetPlan, Install, QueryOutcome, RecordOutcome, ServiceRelease, SetMinimum,
+};
+use serfdom_client::remote::values::{Change, Value};
+use serfdom_config::tokens::{self, Need, Refusal};
+use serfdom_discovery::deploy::{Plan, minimum_key, release_key};
+use serfdom_discovery::history::action::Action;
+
+use super::access::Access;
+use super::entrance::{Caller, Execute};
+use super::error::Outcome;
+use super::queries::relay;
+use crate::core::Core;
+use crate::core::local::deploys::plans_of;
+use crate::core::values::error::ValueError;
+
+/// The longest wait for a second copy of a version. A cluster of one gets none.
+const COPY_WAIT: Duration = Duration::from_secs(3);
+
+/// The members would refuse what this node's role doesn't allow, but would also report it as an alarm.
+fn require_deploy(access: &Access, service: &str) -> Outcome<()> {
+    if let Some(token) = access.token() {
+        token.check_deploy(service).inspect_err(|refusal| access.core().tokens().refusals.log(refusal))?;
+    }
+    if let Some(role) = access.core().own_role() {
+        role.require(Right::Deploy, service.as_bytes()).map_err(Refusal::Role)?;
+    }
+    Ok(())
+}
+
+async fn plan_of(core: &Core, service: &str) -> Outcome<Plan> {
+    core.node().wait_for_readiness(Readiness::HasState).await;
+    let mut plans = plans_of(core.node()).map_err(|error| ValueError::of(core.node(), error))?;
+    Ok(plans.remove(&service.to_ascii_lowercase()).unwrap_or_default())
+}
+
+async fn put(caller: &Caller, key: String, bytes: Vec<u8>) -> Outcome<()> {
+    let change = Change::Put(Value::new(key, bytes).map_err(ValueError::State)?);
+    caller.core.values().write(&change, 1, caller.token()).await?;
+    Ok(())
+}
+
+impl Execute for GetPlan {
+    fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
+        Ok(access.require(Need::AnyToken)?)
+    }
+
+    async fn execute(caller: Caller, service: Self::Request) -> Outcome<Self::Response> {
+        plan_of(&caller.core, &service).await
+    }
+}
+
+impl Execute for CheckDeploy {
+    fn authorize(access: &Access, service: &Self::Request) -> Outcome<()> {
+        require_deploy(access, service)
+    }
+
+    async fn execute(_: Caller, _: Self::Request) -> Outcome<Self::Response> {
+        Ok(())
+    }
+}
+
+impl Execute for Install {
+    fn authorize(access: &Access, call: &Self::Request) -> Outcome<()> {
+        require_deploy(access, &call.body.service)
+    }
+
+    async fn execute(caller: Caller, call: Self::Request) -> Outcome<Self::Response> {
+        Ok(relay(&caller.core, Self::NAME, call).await)
+    }
+}
+
+impl Execute for FinishDeploy {
+    fn authorize(access: &Access, request: &Self::Request) -> Outcome<()> {
+        require_deploy(access, &request.service)?;
+        access.log_write("deploy", &request.service, 1);
+        Ok(())
+    }
+
+    async fn execute(
+        caller: Caller,
+        ServiceRelease { service, release }: Self::Request,
+    ) -> Outcome<Self::Response> {
+        match plan_of(&caller.core, &service).await?.finish(&release) {
+            Ok(value) => put(&caller, release_key(&service), value).await?,
+            Err(later) => return Ok(Some(later.version.clone())),
+        }
+
+        // This agent may run on a machine that only exists for one deploy.
+        let _ = caller.core.node().values().with_copies(2).with_timeout(COPY_WAIT).flush().await;
+        log::info!(target: "agent", "finished a deploy: service={service:?} version={:?}", release.version);
+        Ok(None)
+    }
+}
+
+impl Execute for SetMinimum {
+    fn authorize(access: &Access, (service, _): &Self::Request) -> Outcome<()> {
+        require_deploy(access, service)?;
+        access.log_write("set-minimum", service, 1);
+        Ok(())
+    }
+
+    async fn execute(caller: Caller, (service, minimum): Self::Request) -> Outcome<Self::Response> {
+        let key = minimum_key(&service);
+        if minimum > 0 {
+            return put(&caller, key, minimum.to_string().into_bytes()).await;
+        }
+        caller.core.values().write(&Change::Delete(key), 1, caller.token()).await?;
+        Ok(())
+    }
+}
+
+impl Execute for RecordOutcome {
+    fn authorize(access: &Access, outcome: &Self::Request) -> Outcome<()> {
+        Ok(access.require(Need::Name(tokens::Right::Query, &outcome.query))?)
+    }
+
+    async fn execute(caller: Caller, outcome: Self::Request) -> Outcome<Self::Response> {
+        let QueryOutcome { query, member, service, failure } = outcome;
+        let text = match failure {
+            None => format!("the rolling query '{query}' succeeded"),
+            Some(reason) => format!("the rolling query '{query}' failed: {reason}"),
+        };
+
+        let token = caller.token().map(str::to_owned);
+        caller.core.record_query_outcome(Action { service, token, ..Action::new(&member, text) });
+        Ok(())
+    }
+}

@@ -1,0 +1,326 @@
+//! Takes one instance through a deploy: out of rotation, the script, the checks, and back.
+//!
+//! An instance that is in rotation only leaves it when `serf deploy` asks, or a whole site would restart at once after
+//! a partition. One that is out of rotation anyway installs the service's version by itself, before it returns.
+//!
+//! The disk is told that the deploy has failed *before* the script starts, and is corrected once the checks pass. So
+//! after a power failure, a half-installed version is never taken for a good one.
+
+use std::mem;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serfdom_proto::serf::Certainty;
+use serfdom_proto::swim::Instant;
+use serfdom_proto::text::go_duration;
+
+use super::deployment::{Deployment, Stage};
+use super::plan::Release;
+
+const INTERRUPTED: &str = "its agent stopped in the middle of it";
+/// The pause before another try to install the service's version. It doubles after each failure.
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// The `deploy` setting of a service.
+#[derive(Clone, derive_more::Debug, PartialEq, Eq)]
+pub struct Settings {
+    #[debug(skip)] // It may have a secret.
+    pub run: String,
+    pub drain_time: Duration,
+    pub timeout: Duration,
+    pub health_timeout: Duration,
+}
+
+/// What the disk has about an instance.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Record {
+    pub version: String,
+    pub order: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Failure {
+    /// All members see it.
+    pub error: String,
+    /// The end of what the script has printed. It may be secret, so only `serf deploy` and the log get it.
+    pub output: String,
+}
+
+/// The caller must store the record, then run the script if there is one, and report the result.
+#[derive(Debug)]
+pub struct Work {
+    pub record: Record,
+    pub script: Option<Settings>,
+}
+
+/// The answer to a request for a release.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Progress {
+    /// With a phrase about the current step.
+    Working(String),
+    Done,
+    Failed(Failure),
+    /// A deploy of this version has begun later.
+    Superseded(String),
+}
+
+/// What an installer needs to know of its node.
+pub(crate) struct Surroundings<'a> {
+    /// The service's release, and how far the shared values can be trusted.
+    pub(crate) wanted: Option<&'a Release>,
+    pub(crate) certainty: Certainty,
+    /// Whether a drain or a check keeps the instance out of rotation.
+    pub(crate) is_out: bool,
+    /// A drained machine is under maintenance, so nothing starts there by itself.
+    pub(crate) is_node_drained: bool,
+    /// A phrase about a check of the service that doesn't pass.
+    pub(crate) failing_check: Option<String>,
+}
+
+pub(crate) struct Installer {
+    pub(crate) settings: Settings,
+    /// `None` on a new machine, until it has learnt whether the service has a version.
+    release: Option<Release>,
+    /// It stays during automatic retries, so that the problem doesn't come and go.
+    failure: Option<Failure>,
+    phase: Phase,
+    /// A request that waits for the current work to end.
+    requested: Option<Release>,
+    is_busy: bool,
+    is_unsaved: bool,
+    was_out: bool,
+    held_since: Instant,
+    retry_pause: Duration,
+}
+
+/// In all but the first, the instance is held out of rotation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Running,
+    Waiting,
+    Draining,
+    Installing,
+    Checking { until: Instant },
+    Storing,
+    Failed { retry_at: Instant },
+}
+
+impl Failure {
+    pub fn new(error: impl Into<String>) -> Self {
+        Self { error: error.into(), output: String::new() }
+    }
+}
+
+impl Installer {
+    /// `is_serving` is whether the instance may be in rotation already, as at a reload.
+    pub(crate) fn new(settings: Settings, is_serving: bool, now: Instant) -> Self {
+        Self {
+            settings,
+            release: None,
+            failure: None,
+            phase: if is_serving { Phase::Running } else { Phase::Waiting },
+            requested: None,
+            is_busy: false,
+            is_unsaved: false,
+            was_out: false,
+            held_since: now,
+            retry_pause: RETRY_PAUSE_MIN,
+        }
+    }
+
+    pub(crate) fn restore(&mut self, Record { version, order, error }: Record, now: Instant) {
+        self.release = Some(Release { version, order });
+        if let Some(error) = error {
+            self.failure = Some(Failure::new(error));
+            self.phase = Phase::Failed { retry_at: now };
+        }
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.phase != Phase::Running
+    }
+
+    /// Takes the instance out of rotation until it is known to have the right version.
+    pub(crate) fn hold(&mut self, now: Instant) {
+        if !self.is_held() {
+            (self.phase, self.held_since) = (Phase::Waiting, now);
+        }
+    }
+
+    pub(crate) fn deployment(&self) -> Deployment {
+        let stage = match self.phase {
+            _ if self.failure.is_some() => Stage::Failed,
+            Phase::Running => Stage::Running,
+            Phase::Waiting => Stage::Waiting,
+            _ => Stage::Deploying,
+        };
+        Deployment { stage, release: self.release.clone().unwrap_or_default() }
+    }
+
+    /// Why the instance is held out of rotation.
+    pub(crate) fn reason(&self) -> Option<String> {
+        let Deployment { stage, release: Release { version, .. } } = self.deployment();
+        match (stage, &self.failure) {
+            (_, Some(failure)) => Some(format!("the deploy of {version} failed: {}", failure.error)),
+            (Stage::Running, _) => None,
+            (Stage::Waiting, _) => Some("waiting to deploy the service's version".to_owned()),
+            _ => Some(format!("deploying {version}")),
+        }
+    }
+
+    /// Asks for a release. The caller repeats the request to learn its progress, also across a restart of the agent.
+    pub(crate) fn request(&mut self, release: &Release, wanted: Option<&Release>) -> Progress {
+        let known = [wanted, self.release.as_ref(), self.requested.as_ref()];
+        if let Some(later) = known.into_iter().flatten().find(|known| release.yields_to(known)) {
+            return Progress::Superseded(later.version.clone());
+        }
+
+        let has_version = self.release.as_ref().is_some_and(|own| own.version == release.version);
+        if has_version && self.failure.is_none() {
+            // The command was run again, and joins the deploy that it began before.
+            self.is_unsaved |= self.release.as_ref() != Some(release) && self.is_complete();
+            (self.release, self.requested) = (Some(release.clone()), None);
+        } else if self.release.as_ref() != Some(release) {
+            self.requested = Some(release.clone());
+            return Progress::Working("starting".to_owned());
+        }
+
+        Progress::Working(match (self.phase, &self.failure) {
+            (Phase::Running | Phase::Waiting, _) => return Progress::Done,
+            (Phase::Failed { .. }, Some(failure)) => return Progress::Failed(failure.clone()),
+            (Phase::Draining, _) => {
+                format!("waiting {} for its traffic to end", go_duration(self.settings.drain_time))
+            }
+            (Phase::Installing, _) => "running the deploy command".to_owned(),
+            _ => "waiting for its checks".to_owned(),
+        })
+    }
+
+    /// Takes the steps that are due. Call it after each change of the surroundings.
+    pub(crate) fn advance(&mut self, around: &Surroundings<'_>, now: Instant) -> Option<Work> {
+        // The drain that has kept an outdated instance out may have ended since the last call.
+        let is_out = mem::replace(&mut self.was_out, around.is_out) || around.is_out;
+        let outdated_by =
+            around.wanted.filter(|wanted| self.release.as_ref().is_none_or(|own| own.is_outdated_by(wanted)));
+        if is_out && outdated_by.is_some() {
+            self.hold(now);
+        }
+        if self.is_busy {
+            return None;
+        }
+
+        if !self.is_unsaved {
+            self.choose_release(around, outdated_by, now);
+        }
+        let work = self.next_work(around, now);
+        self.is_busy = work.is_some();
+        work
+    }
+
+    fn choose_release(&mut self, around: &Surroundings<'_>, outdated_by: Option<&Release>, now: Instant) {
+        if let Some(release) = self.requested.take() {
+            return self.begin(release, now);
+        }
+
+        let may_install = around.certainty.is_whole() && !around.is_node_drained;
+        match (self.phase, outdated_by, around.wanted) {
+            (Phase::Waiting, Some(wanted), _) if may_install => self.begin(wanted.clone(), now),
+            (Phase::Waiting, None, _) if around.certainty == Certainty::Confirmed => {
+                self.phase = Phase::Running
+            }
+            // It has waited in vain for its cluster, and serves the version that it has.
+            (Phase::Waiting, None, _) if around.certainty.is_whole() && self.release.is_some() => {
+                self.phase = Phase::Running;
+            }
+            // The failure of a later deploy than the service's is for the operator to resolve.
+            (Phase::Failed { retry_at }, _, Some(wanted)) if may_install => {
+                let own = self.release.as_ref().map_or(0, |own| own.order);
+                if wanted.order > own || (wanted.order == own && retry_at <= now) {
+                    self.begin(wanted.clone(), now);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn begin(&mut self, release: Release, now: Instant) {
+        self.hold(now);
+        if self.release.as_ref() != Some(&release) {
+            (self.failure, self.retry_pause) = (None, RETRY_PAUSE_MIN);
+        }
+        (self.release, self.phase) = (Some(release), Phase::Draining);
+    }
+
+    fn next_work(&mut self, around: &Surroundings<'_>, now: Instant) -> Option<Work> {
+        match (self.phase, &around.failing_check) {
+            // With a record, it may serve after a restart at which it can't reach its cluster.
+            (Phase::Running, _) if self.release.is_none() => {
+                (self.release, self.is_unsaved) = (Some(Release::default()), true);
+            }
+            (Phase::Draining, _) if self.held_since + self.settings.drain_time <= now => {
+                self.phase = Phase::Installing;
+                return Some(Work {
+                    record: self.record(Some(INTERRUPTED)),
+                    script: Some(self.settings.clone()),
+                });
+            }
+            (Phase::Checking { .. }, None) => {
+                self.phase = Phase::Storing;
+                return Some(Work { record: self.record(None), script: None });
+            }
+            (Phase::Checking { until }, Some(check)) if until <= now => {
+                let limit = go_duration(self.settings.health_timeout);
+                self.fail(Failure::new(format!("not healthy after {limit}: {check}")), now);
+            }
+            _ => {}
+        }
+
+        let error = self.failure.as_ref().map(|failure| failure.error.as_str());
+        mem::take(&mut self.is_unsaved).then(|| Work { record: self.record(error), script: None })
+    }
+
+    /// Takes the result of the last work. Returns whether the script has just succeeded.
+    pub(crate) fn end_work(&mut self, result: Result<(), Failure>, now: Instant) -> bool {
+        self.is_busy = false;
+        match (self.phase, result) {
+            (Phase::Installing, Ok(())) => {
+                self.phase = Phase::Checking { until: now + self.settings.health_timeout };
+                return true;
+            }
+            // The service may have got another version in the meantime.
+            (Phase::Storing, Ok(())) => (self.phase, self.failure) = (Phase::Waiting, None),
+            (Phase::Installing | Phase::Storing, Err(failure)) => self.fail(failure, now),
+            _ => {}
+        }
+        false
+    }
+
+    /// When [`Self::advance`] may have something to do, if nothing else happens.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        match self.phase {
+            Phase::Draining => Some(self.held_since + self.settings.drain_time),
+            Phase::Checking { until } | Phase::Failed { retry_at: until } => Some(until),
+            _ => None,
+        }
+    }
+
+    /// Whether the release is the one that is installed.
+    fn is_complete(&self) -> bool {
+        matches!(self.phase, Phase::Running | Phase::Waiting | Phase::Storing)
+    }
+
+    fn fail(&mut self, failure: Failure, now: Instant) {
+        self.phase = Phase::Failed { retry_at: now + self.retry_pause };
+        self.retry_pause = (2 * self.retry_pause).min(RETRY_PAUSE_MAX);
+        (self.failure, self.is_unsaved) = (Some(failure), true);
+    }
+
+    fn record(&self, error: Option<&str>) -> Record {
+        let Release { version, order } = self.release.clone().unwrap_or_default();
+        Record { version, order, error: error.map(str::to_owned) }
+    }
+}

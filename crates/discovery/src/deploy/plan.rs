@@ -1,0 +1,145 @@
+//! What the cluster stores about a service: its version and its minimum.
+
+use serde::{Deserialize, Serialize};
+use serfdom_proto::serf::trust::PLAN_PREFIX;
+use serfdom_proto::text::logged_name;
+use serfdom_proto::vec_map::VecMap;
+
+/// Maximum length of a version in bytes. A digest of an image, with `sha256:` in front, has 71.
+pub(super) const VERSION_MAX: usize = 128;
+/// The format of the value that has a service's version. Later releases only add fields.
+const FORMAT: u32 = 1;
+
+/// By the name of the service, in lower case.
+pub type Plans = VecMap<String, Plan>;
+
+/// A version, as one run of `serf deploy` has requested it. The default is whatever a machine had before its first deploy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Release {
+    pub version: String,
+    /// Higher for a later run. Versions have no order of their own, because a rollback is a deploy too.
+    pub order: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Plan {
+    /// That of the last deploy that has succeeded.
+    pub release: Option<Release>,
+    /// The version before that one.
+    pub previous: Option<String>,
+    /// The number of instances that should be in rotation, or 0.
+    pub minimum: usize,
+}
+
+#[derive(Deserialize, Serialize)]
+struct ReleaseValue {
+    format: u32,
+    version: String,
+    order: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    previous: Option<String>,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "'{}' is not a valid version; use 1 to {VERSION_MAX} letters, digits, '.', '_', '-', '+', ':' and '@', and begin \
+     with a letter or a digit",
+    logged_name(.0.as_bytes())
+)]
+pub struct InvalidVersion(String);
+
+/// A valid version is harmless as a word of a shell, an option or a part of a path, even in a careless script.
+pub fn check_version(text: &str) -> Result<(), InvalidVersion> {
+    let is_valid = text.len() <= VERSION_MAX
+        && text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.chars().all(|it| it.is_ascii_alphanumeric() || "._-+:@".contains(it));
+    if is_valid { Ok(()) } else { Err(InvalidVersion(text.to_owned())) }
+}
+
+pub fn release_key(service: &str) -> String {
+    format!("{PLAN_PREFIX}version/{}", service.to_ascii_lowercase())
+}
+
+pub fn minimum_key(service: &str) -> String {
+    format!("{PLAN_PREFIX}minimum/{}", service.to_ascii_lowercase())
+}
+
+/// Reads the plans from the keys and values under [`PLAN_PREFIX`]. It ignores what is invalid.
+pub fn read_plans<'a>(values: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Plans {
+    let mut plans = Plans::new();
+    for (key, bytes) in values {
+        match key.strip_prefix(PLAN_PREFIX).and_then(|rest| rest.split_once('/')) {
+            Some(("minimum", name)) => {
+                if let Ok(minimum) = serde_json::from_slice(bytes) {
+                    plans.entry(name.to_owned()).or_default().minimum = minimum;
+                }
+            }
+            Some(("version", name)) => {
+                if let Ok(ReleaseValue { version, order, previous, .. }) = serde_json::from_slice(bytes)
+                    && check_version(&version).is_ok()
+                {
+                    let plan = plans.entry(name.to_owned()).or_default();
+                    plan.release = Some(Release { version, order });
+                    plan.previous = previous.filter(|version| check_version(version).is_ok());
+                }
+            }
+            _ => {}
+        }
+    }
+    plans
+}
+
+impl Release {
+    /// Whether an instance with this release must install the service's. One from a later, unfinished deploy need not.
+    pub fn is_outdated_by(&self, wanted: &Self) -> bool {
+        self.version != wanted.version && self.order <= wanted.order
+    }
+
+    /// Whether a deploy of this release must give way to that of another.
+    pub fn yields_to(&self, other: &Self) -> bool {
+        (self.order, &self.version) < (other.order, &other.version)
+    }
+}
+
+/// In these methods, `announced` are the releases of the service's instances.
+impl Plan {
+    /// The release for a new deploy. `now` is in microseconds since 1970, and orders deploys that can't see each other.
+    pub fn begin(&self, version: &str, announced: &[&Release], now: u64) -> Release {
+        let after_latest = self.latest(announced).map_or(1, |latest| latest.order.saturating_add(1));
+        Release { version: version.to_owned(), order: now.max(after_latest) }
+    }
+
+    /// The release of the latest deploy, whether it has finished or not.
+    pub fn latest<'a>(&'a self, announced: &[&'a Release]) -> Option<&'a Release> {
+        announced.iter().copied().chain(&self.release).max_by_key(|it| (it.order, &it.version))
+    }
+
+    /// The release of a deploy that has begun and not succeeded.
+    pub fn unfinished<'a>(&'a self, announced: &[&'a Release]) -> Option<&'a Release> {
+        let current = self.release.as_ref().map_or("", |release| &release.version);
+        self.latest(announced).filter(|latest| latest.version != current)
+    }
+
+    /// The version for `-rollback`. It undoes an unfinished deploy, unless that is a rollback itself.
+    pub fn rollback_version(&self, announced: &[&Release]) -> Option<&str> {
+        match self.unfinished(announced) {
+            Some(unfinished) if Some(&unfinished.version) != self.previous.as_ref() => {
+                self.release.as_ref().map(|release| release.version.as_str())
+            }
+            _ => self.previous.as_deref(),
+        }
+    }
+
+    /// The value of [`release_key`] after a successful deploy. The error is a later deploy that has finished first.
+    pub fn finish(&self, release: &Release) -> Result<Vec<u8>, &Release> {
+        let previous = match &self.release {
+            Some(current) if release.yields_to(current) => return Err(current),
+            Some(current) if current.version != release.version => Some(current.version.clone()),
+            _ => self.previous.clone(),
+        };
+        let value =
+            ReleaseValue { format: FORMAT, version: release.version.clone(), order: release.order, previous };
+        Ok(serde_json::to_vec(&value).unwrap_or_default())
+    }
+}

@@ -1,0 +1,225 @@
+use std::time::Duration;
+
+use serfdom_proto::serf::Certainty::{self, Confirmed, PossiblyStale, Waiting};
+use serfdom_proto::swim::Instant;
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn release(version: &str, order: u64) -> Release {
+    Release { version: version.into(), order }
+}
+
+/// An installer whose disk and script take no time.
+struct Bench {
+    installer: Installer,
+    now: Instant,
+    wanted: Option<Release>,
+    certainty: Certainty,
+    is_out: bool,
+    is_node_drained: bool,
+    has_bad_script: bool,
+    has_bad_check: bool,
+    disk: Option<Record>,
+    scripts: Vec<String>,
+}
+
+impl Bench {
+    fn start(disk: Option<Release>, wanted: Option<Release>, certainty: Certainty) -> Self {
+        let settings = Settings {
+            run: String::new(),
+            drain_time: 2 * SECOND,
+            timeout: SECOND,
+            health_timeout: 3 * SECOND,
+        };
+        let mut installer = Installer::new(settings, false, Instant::ZERO);
+        if let Some(Release { version, order }) = disk {
+            installer.restore(Record { version, order, error: None }, Instant::ZERO);
+        }
+        Self {
+            installer,
+            now: Instant::ZERO,
+            wanted,
+            certainty,
+            is_out: false,
+            is_node_drained: false,
+            has_bad_script: false,
+            has_bad_check: false,
+            disk: None,
+            scripts: Vec::new(),
+        }
+    }
+
+    fn running(version: &str, order: u64) -> Self {
+        let mut bench = Self::start(Some(release(version, order)), Some(release(version, order)), Confirmed);
+        bench.after(0);
+        bench
+    }
+
+    /// Returns the announcement after some seconds.
+    fn after(&mut self, seconds: u32) -> String {
+        for second in 0..=seconds {
+            self.now = self.now + SECOND * u32::from(second > 0);
+            let around = Surroundings {
+                wanted: self.wanted.as_ref(),
+                certainty: self.certainty,
+                is_out: self.is_out || self.is_node_drained,
+                is_node_drained: self.is_node_drained,
+                failing_check: self.has_bad_check.then(|| "refused".to_owned()),
+            };
+            while let Some(Work { record, script }) = self.installer.advance(&around, self.now) {
+                if script.is_some() {
+                    assert!(self.installer.is_held() && record.error.is_some());
+                    self.scripts.push(record.version.clone());
+                }
+                self.disk = Some(record);
+                let fails = script.is_some() && self.has_bad_script;
+                self.installer
+                    .end_work(if fails { Err(Failure::new("exit status 3")) } else { Ok(()) }, self.now);
+            }
+        }
+        self.installer.deployment().to_string()
+    }
+
+    fn request(&mut self, version: &str, order: u64) -> Progress {
+        self.installer.request(&release(version, order), self.wanted.as_ref())
+    }
+}
+
+#[test]
+fn start_installs_only_what_is_missing_or_older() {
+    let v2 = || Some(release("v2", 20));
+    for (disk, wanted, certainty, announced, scripts) in [
+        (None, v2(), Confirmed, "running v2 20", 1),
+        (Some(release("v1", 10)), v2(), Confirmed, "running v2 20", 1),
+        (Some(release("v1", 10)), v2(), PossiblyStale, "running v2 20", 1),
+        (Some(release("v2", 15)), v2(), Confirmed, "running v2 15", 0),
+        (Some(release("v3", 30)), v2(), Confirmed, "running v3 30", 0),
+        (None, None, Confirmed, "running", 0),
+        (Some(release("v1", 10)), None, Waiting, "waiting v1 10", 0),
+        (Some(release("v1", 10)), None, PossiblyStale, "running v1 10", 0),
+        (None, None, PossiblyStale, "waiting", 0),
+    ] {
+        let mut bench = Bench::start(disk, wanted, certainty);
+        assert_eq!((bench.after(5).as_str(), bench.scripts.len()), (announced, scripts));
+    }
+}
+
+#[test]
+fn machine_that_has_served_without_a_version_may_do_so_again_without_its_cluster() {
+    let mut first = Bench::start(None, None, Confirmed);
+    first.after(0);
+    let Record { version, order, .. } = first.disk.expect("it has a record");
+
+    assert_eq!(Bench::start(Some(Release { version, order }), None, PossiblyStale).after(0), "running");
+}
+
+#[test]
+fn script_waits_for_the_traffic_to_end_and_a_second_run_joins_the_first() {
+    let mut bench = Bench::running("v1", 10);
+    assert!(matches!(bench.request("v2", 20), Progress::Working(_)));
+    assert_eq!((bench.after(1).as_str(), bench.scripts.len()), ("deploying v2 20", 0));
+
+    assert!(matches!(bench.request("v2", 30), Progress::Working(_)));
+    assert_eq!((bench.after(1).as_str(), bench.scripts.len()), ("running v2 30", 1));
+    assert_eq!(bench.request("v2", 30), Progress::Done);
+    assert_eq!(bench.request("v9", 25), Progress::Superseded("v2".into()));
+}
+
+#[test]
+fn outdated_instance_restarts_by_itself_only_while_it_is_out_of_rotation() {
+    let mut bench = Bench::running("v1", 10);
+    bench.wanted = Some(release("v2", 20));
+    assert_eq!(bench.after(60), "running v1 10");
+
+    bench.is_node_drained = true;
+    assert_eq!(bench.after(60), "waiting v1 10");
+    bench.is_node_drained = false;
+    assert_eq!(bench.after(0), "running v2 20");
+}
+
+#[test]
+fn drain_that_ends_as_the_version_arrives_lets_no_old_version_in() {
+    let mut bench = Bench::running("v1", 10);
+    bench.is_out = true;
+    bench.after(0);
+
+    (bench.is_out, bench.wanted) = (false, Some(release("v2", 20)));
+    assert_eq!(bench.after(0), "deploying v2 20");
+}
+
+#[test]
+fn failed_deploy_stays_out_until_the_operator_acts() {
+    let mut bench = Bench::running("v1", 10);
+    bench.has_bad_check = true;
+    bench.request("v2", 20);
+    assert_eq!((bench.after(600).as_str(), bench.scripts.len()), ("failed v2 20", 1));
+    assert_eq!(bench.request("v2", 20), Progress::Failed(Failure::new("not healthy after 3s: refused")));
+    assert!(bench.disk.as_ref().is_some_and(|record| record.error.is_some()));
+
+    // A rollback has finished without this member.
+    (bench.has_bad_check, bench.wanted) = (false, Some(release("v1", 30)));
+    assert_eq!(bench.after(0), "running v1 30");
+    assert_eq!(bench.disk.and_then(|record| record.error), None);
+}
+
+#[test]
+fn catching_up_is_tried_again_and_counts_as_failed_meanwhile() {
+    let mut bench = Bench::start(None, Some(release("v2", 20)), Confirmed);
+    bench.has_bad_script = true;
+    assert_eq!((bench.after(40).as_str(), bench.scripts.len()), ("failed v2 20", 4));
+
+    bench.has_bad_script = false;
+    assert_eq!(bench.after(40), "running v2 20");
+}
+
+#[test]
+fn rollback_undoes_an_unfinished_deploy_and_continues_an_unfinished_rollback() {
+    let plan = Plan { release: Some(release("v2", 20)), previous: Some("v1".into()), minimum: 0 };
+
+    assert_eq!(plan.rollback_version(&[&release("v2", 20), &release("v1", 10)]), Some("v1"));
+    assert_eq!(plan.rollback_version(&[&release("v2", 20), &release("v3", 30)]), Some("v2"));
+    assert_eq!(plan.rollback_version(&[&release("v2", 20), &release("v1", 30)]), Some("v1"));
+    assert_eq!(Plan::default().rollback_version(&[&release("v1", 10)]), None);
+}
+
+#[test]
+fn later_deploy_wins_even_with_a_slow_clock() {
+    let plan = Plan { release: Some(release("v2", 20)), ..Plan::default() };
+
+    assert_eq!(plan.begin("v4", &[&release("v3", 30)], 5), release("v4", 31));
+    assert_eq!(plan.finish(&release("v1", 10)), Err(&release("v2", 20)));
+}
+
+#[test]
+fn format_1_of_the_plan_is_read_and_written() {
+    let value = br#"{"format":1,"version":"v2","order":20,"previous":"v1"}"#;
+    let plans = read_plans([
+        ("_serf_service/minimum/db", &b"many"[..]),
+        ("_serf_service/minimum/web", b"3"),
+        ("_serf_service/version/api", br#"{"format":1,"version":"$(reboot)","order":1}"#),
+        ("_serf_service/version/web", value),
+    ]);
+    let web = Plan { release: Some(release("v2", 20)), previous: Some("v1".into()), minimum: 3 };
+    assert_eq!(Vec::from_iter(plans), [("web".to_owned(), web.clone())]);
+    assert_eq!(
+        [release_key("Web"), minimum_key("Web")],
+        ["_serf_service/version/web", "_serf_service/minimum/web"]
+    );
+
+    let first = Plan { release: Some(release("v1", 10)), ..Plan::default() };
+    assert_eq!(first.finish(&release("v2", 20)).as_deref(), Ok(&value[..]));
+    assert_eq!(web.finish(&release("v2", 20)).as_deref(), Ok(&value[..]));
+}
+
+#[test]
+fn version_is_one_harmless_word() {
+    for valid in ["v18", "1.2.3+build-7", "sha256:0f3a", "app@2"] {
+        assert_eq!(check_version(valid), Ok(()));
+    }
+    for invalid in ["", "-rf", "..", "a b", "a/b", "$x", "a;b", "v\u{e9}", &"1".repeat(129)] {
+        assert!(check_version(invalid).is_err(), "{invalid}");
+    }
+    assert_eq!(Deployment::parse(&format!("running v1 {}", u64::MAX)), None);
+}

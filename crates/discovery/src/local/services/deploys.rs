@@ -1,0 +1,220 @@
+//! The installers of the services that have a `deploy` command, and what they change in the announcements.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use serfdom_proto::serf::Certainty;
+use serfdom_proto::swim::Instant;
+use serfdom_proto::vec_map::VecMap;
+
+use super::Services;
+use super::running_check::{RunningCheck, any_fails};
+use crate::check::service::public_reason;
+use crate::definition::{Definition, NODE_ID};
+use crate::deploy::{
+    Deployment, Failure, Installer, META_KEY, Plans, Progress, Record, Release, Surroundings, Work,
+};
+use crate::local::actions::Change;
+use crate::service::Service;
+
+/// The records on the disk, by [`DeployJob::key`].
+pub type DeployRecords = BTreeMap<String, Record>;
+
+/// The work of the installer of one service.
+#[derive(Debug)]
+pub struct DeployJob {
+    pub service: Service,
+    pub work: Work,
+}
+
+#[derive(Default)]
+pub(super) struct Deploys {
+    /// By ID.
+    instances: VecMap<String, Instance>,
+    records: DeployRecords,
+    plans: Plans,
+    certainty: Certainty,
+    jobs: Vec<DeployJob>,
+    deadline: Option<Instant>,
+}
+
+struct Instance {
+    key: String,
+    installer: Installer,
+    /// What was last announced, with the reason for a hold.
+    shown: Option<(Deployment, Option<String>)>,
+}
+
+impl DeployJob {
+    /// It has the name too, because an ID can pass to another service.
+    pub fn key(&self) -> String {
+        key_of(&self.service)
+    }
+}
+
+fn key_of(service: &Service) -> String {
+    format!("{}/{}", service.lower_name(), service.id)
+}
+
+impl Deploys {
+    pub(super) fn is_held(&self, id: &str) -> bool {
+        self.instances.get(id).is_some_and(|instance| instance.installer.is_held())
+    }
+
+    pub(super) fn hold(&mut self, id: &str, now: Instant) {
+        if let Some(instance) = self.instances.get_mut(id) {
+            instance.installer.hold(now);
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: &str) {
+        self.instances.remove(id);
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.deadline
+    }
+
+    /// Adds the version and the hold to a service. A client can't register a version of its own.
+    pub(super) fn announce(&self, mut service: Service) -> Service {
+        let installer = self.instances.get(service.id.as_str()).map(|instance| &instance.installer);
+        if installer.is_none() && service.meta.get(META_KEY).is_none() {
+            return service;
+        }
+
+        let mut meta = service.meta.to_map();
+        meta.remove(META_KEY);
+        meta.extend(installer.map(|it| (META_KEY.to_owned(), it.deployment().to_string())));
+        service.meta = meta.into();
+
+        if let Some(reason) = installer.and_then(Installer::reason) {
+            service.is_drained = true;
+            service.details.get_or_insert_default().drain_reason = public_reason(&reason);
+        }
+        service
+    }
+}
+
+impl Services {
+    /// Follows a new or changed definition. `is_serving` is whether the node had a service with its ID before.
+    pub(super) fn configure_deploy(&mut self, definition: &Definition, is_serving: bool, now: Instant) {
+        let (id, key) = (definition.id(), key_of(&definition.service));
+        let former = self.deploys.instances.remove(id);
+        let Some(settings) = self.formats.deploy(definition) else { return };
+
+        let instance = match former {
+            Some(mut former) if former.key == key => {
+                former.installer.settings = settings;
+                former
+            }
+            _ => {
+                let mut installer = Installer::new(settings, is_serving && former.is_none(), now);
+                if let Some(record) = self.deploys.records.get(&key) {
+                    installer.restore(record.clone(), now);
+                }
+                Instance { key, installer, shown: None }
+            }
+        };
+        self.deploys.instances.insert(id.to_owned(), instance);
+    }
+
+    pub(in crate::local) fn restore_deploys(&mut self, records: DeployRecords, now: Instant) {
+        for Instance { key, installer, .. } in self.deploys.instances.values_mut() {
+            if let Some(record) = records.get(key) {
+                installer.restore(record.clone(), now);
+            }
+        }
+        self.deploys.records = records;
+    }
+
+    pub(in crate::local) fn set_plans(&mut self, plans: Plans, certainty: Certainty) {
+        self.deploys.plans = plans;
+        if certainty.is_whole() && self.deploys.certainty != Certainty::Confirmed {
+            self.deploys.certainty = certainty;
+        }
+    }
+
+    /// Requests a release for all instances of a service, and returns the progress of the one that is furthest behind.
+    pub(in crate::local) fn install(&mut self, name: &str, release: &Release) -> Progress {
+        let name = name.to_ascii_lowercase();
+        let wanted = self.deploys.plans.get(&name).and_then(|plan| plan.release.as_ref());
+
+        let mut all = Vec::new();
+        for (id, instance) in self.deploys.instances.iter_mut() {
+            if self.entries[id].definition.service.has_name(&name) {
+                all.push(instance.installer.request(release, wanted));
+            }
+        }
+        let rank = |progress: &Progress| match progress {
+            Progress::Superseded(_) => 0,
+            Progress::Working(_) => 1,
+            Progress::Failed(_) => 2,
+            Progress::Done => 3,
+        };
+        let missing = || Progress::Failed(Failure::new("its service has no 'deploy' command"));
+        all.into_iter().min_by_key(rank).unwrap_or_else(missing)
+    }
+
+    pub(in crate::local) fn advance_deploys(&mut self, is_node_drained: bool, now: Instant) {
+        let Deploys { instances, records, plans, certainty, jobs, deadline } = &mut self.deploys;
+        *deadline = None;
+
+        for (id, Instance { key, installer, shown }) in instances.iter_mut() {
+            let (entry, checks) = (&self.entries[id], self.checks.defined(id));
+            let service = &entry.definition.service;
+            let is_node_out = is_node_drained || any_fails(self.checks.of(NODE_ID));
+            let failing = checks.iter().map(RunningCheck::result).find(|result| result.is_failing);
+            let around = Surroundings {
+                wanted: plans.get(&service.lower_name()).and_then(|plan| plan.release.as_ref()),
+                certainty: *certainty,
+                is_out: is_node_out || entry.counts_as_drained() || failing.is_some(),
+                is_node_drained,
+                failing_check: failing.map(|check| format!("check '{}' fails: {}", check.name, check.error)),
+            };
+
+            if let Some(work) = installer.advance(&around, now) {
+                records.insert(key.clone(), work.record.clone());
+                jobs.push(DeployJob { service: service.clone(), work });
+            }
+            *deadline =
+                [*deadline, installer.deadline().filter(|time| *time > now)].into_iter().flatten().min();
+
+            let current = (installer.deployment(), installer.reason());
+            if shown.as_ref() != Some(&current) {
+                match (&current.1, current.0.version()) {
+                    (Some(reason), _) => {
+                        log::info!(target: "agent", "service '{id}' is out of rotation: {reason}")
+                    }
+                    (None, Some(version)) => log::info!(target: "agent", "service '{id}' runs {version}"),
+                    (None, None) => log::info!(target: "agent", "service '{id}' has no deployed version"),
+                }
+                *shown = Some(current);
+                self.effects.announce_service(id, Change::Status);
+            }
+        }
+    }
+
+    pub(in crate::local) fn take_deploy_jobs(&mut self) -> Vec<DeployJob> {
+        mem::take(&mut self.deploys.jobs)
+    }
+
+    pub(in crate::local) fn end_deploy_job(&mut self, id: &str, result: Result<(), Failure>, now: Instant) {
+        let Some(instance) = self.deploys.instances.get_mut(id) else { return };
+        if !instance.installer.end_work(result, now) {
+            return;
+        }
+
+        // The results so far are those of the former version.
+        self.checks.change(id, |checks| {
+            for running in checks {
+                if let Some(check) = running.check.attempts() {
+                    self.effects.start_check(Some(id), check);
+                    *running = RunningCheck::new(running.check.clone(), true, now);
+                    running.is_started = true;
+                }
+            }
+        });
+        self.effects.announce_service(id, Change::Status);
+        self.list_checks(id);
+    }
+}
