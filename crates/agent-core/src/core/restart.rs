@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestartError {
     #[error(
-        "the agent runs on Windows or inside another program, and cannot replace itself: stop it, and start it again"
+        "the agent runs on Windows or inside another program such as `serf demo`, and cannot replace itself: stop it, and start it again"
     )]
     Unsupported,
     #[error("a restart is already under way: wait for it to finish")]

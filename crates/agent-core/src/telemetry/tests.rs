@@ -49,6 +49,8 @@ fn every_statistic_of_the_node_is_exported() {
         "serf.requests_received",
         // Only the doctor needs it. The counter of conflicts is exported.
         "gauges.disputed_names",
+        // It raises the problem `udp-blocked`, which has a series.
+        "gauges.stream_only_probes",
     ];
     let (prometheus, statsd) = (include_str!("prometheus.rs"), include_str!("changes.rs"));
     let reading = Reading::default();

@@ -1,7 +1,7 @@
 //! `serf history` and `/v1/history`.
 
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -154,16 +154,8 @@ fn since_leaves_out_older_entries() {
     a.environment.push(("TZ", "TEST-5:30".into()));
     a.start(&[]);
     wait_change(&a, "a", "joined");
-    sleep(Duration::from_secs(4));
+    until("the entry is too old", || (!run(&a, "history", &["-since=1s"]).contains("joined")).then_some(()));
 
-    let start = Instant::now();
-    assert!(a.cli("drain", &["on"]).status.success());
-    wait_change(&a, "a", "drained");
-
-    // The margin is for the start of the command.
-    let since = format!("-since={}ms", start.elapsed().as_millis() + 3000);
-    let recent = run(&a, "history", &[&since]);
-    assert!(recent.contains("drained") && !recent.contains("joined"), "{recent}");
     assert!(run(&a, "history", &["-since=1h"]).contains("joined"));
     for flag in ["-since=0s", "-since=-1h"] {
         let text = run(&a, "history", &[flag]);

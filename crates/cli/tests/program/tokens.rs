@@ -32,7 +32,7 @@ const DENIED: &str = "Permission denied: the token";
 
 /// The names of the tokens that a request admits.
 type Allowed = &'static [&'static str];
-const ALL: Allowed = &["none", "service", "event", "query", "value", "read"];
+const ALL: Allowed = &["none", "service", "event", "query", "value", "read", "deploy"];
 const NONE: Allowed = &[];
 const SERVICE: Allowed = &["service"];
 const VALUE: Allowed = &["value"];
@@ -59,7 +59,7 @@ fn token(name: &'static str, rights: &[&str]) -> Token {
 }
 
 /// One token for each right, and one without any.
-fn tokens() -> [Token; 6] {
+fn tokens() -> [Token; 7] {
     [
         token("none", &[]),
         token("service", &["-service=web"]),
@@ -67,6 +67,7 @@ fn tokens() -> [Token; 6] {
         token("query", &["-query=deploy"]),
         token("value", &["-value=app/*"]),
         token("read", &["-read-value=app/*"]),
+        token("deploy", &["-deploy=web"]),
     ]
 }
 
@@ -355,6 +356,11 @@ fn commands_and_calls_admit_only_their_rights() {
         call(name::MAINTENANCE_WEIGHT, json!({"member": member, "body": {"service": service, "weight": 2}}))
     };
 
+    let release = |service: &str| json!({"service": service, "release": {"version": "v1", "order": 1}});
+    let planned_event = json!({
+        "is_query": false, "name": "deploy", "payload_bytes": 0, "nodes": [], "tags": {}, "timeout": {"secs": 0, "nanos": 0},
+    });
+
     let selection = json!({"name": "db", "tags": []});
     let write = |call_name: &str, keys: &[&str]| {
         let changes = Vec::from_iter(keys.iter().map(|key| json!({"key": key, "value": "1"})));
@@ -424,6 +430,18 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::SERVICES_DRAIN, json!({"id": "db", "drained": true})), NONE),
         (call(name::SERVICES_REPORT, json!({"id": "db", "result": {"Ok": null}})), NONE),
         (call(name::MAINTENANCE_RESTART, json!({"body": {"run_id": 0}})), NONE),
+        (call(name::MAINTENANCE_RELOAD, json!({"body": null})), NONE),
+        (call(name::MESSAGES_CHECK, planned_event), &["event"]),
+        (call(name::DEPLOYS_PLAN, json!("db")), ALL),
+        (call(name::DEPLOYS_CHECK, json!("Web")), &["deploy"]),
+        (call(name::DEPLOYS_CHECK, json!("db")), NONE),
+        (call(name::DEPLOYS_INSTALL, to_member(release("web"))), &["deploy"]),
+        (call(name::DEPLOYS_INSTALL, to_member(release("db"))), NONE),
+        (call(name::DEPLOYS_FINISH, release("web")), &["deploy"]),
+        (call(name::DEPLOYS_FINISH, release("db")), NONE),
+        (call(name::DEPLOYS_MINIMUM, json!(["web", 0])), &["deploy"]),
+        (call(name::DEPLOYS_MINIMUM, json!(["db", 0])), NONE),
+        (call(name::DEPLOYS_RECORD, json!({"query": "deploy", "member": "a"})), &["query"]),
         (call(name::KEYS_WAIT, json!({"id": 0, "steps": 0})), NONE),
         (call(name::KEYS_ROTATE, json!({"excluded": [], "assume_keyring_files": false})), NONE),
         (call(name::TRUST_STATUS, json!(null)), NONE),
@@ -434,7 +452,7 @@ fn commands_and_calls_admit_only_their_rights() {
         (watch("deploy"), &["query"]),
         (watch("reboot"), NONE),
         (call(name::QUERIES_PROGRESS, to_member(json!(0))), &["query"]),
-        (call(name::QUERIES_TEST, to_member(json!(null))), &["query"]),
+        (call(name::QUERIES_TEST, to_member(json!(null))), &["query", "deploy"]),
         (write(name::VALUES_WRITE, &["app/x"]), VALUE),
         (write(name::VALUES_WRITE, &["app/x", "db/x"]), NONE),
         (write(name::VALUES_RESTORE, &["app/x"]), VALUE),

@@ -39,7 +39,7 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
     let (mut by_site, mut homeless) = (VecMap::<String, Vec<&Member>>::new(), Vec::new());
     for member in facts.members.iter().filter(|member| member.status != Status::Left) {
         match member.tag(SITE_TAG) {
-            Some(tag) if is_site_name(&tag) => {
+            Some(tag) if is_site_name(&tag.to_ascii_lowercase()) => {
                 by_site.entry(tag.to_ascii_lowercase()).or_default().push(member)
             }
             _ if member.status != Status::Alive || homeless.len() >= MEMBERS_MAX => {}

@@ -5,6 +5,7 @@ use serfdom_proto::serf::{Certainty, Knowledge};
 
 use super::findings::is_finding;
 use super::*;
+use crate::catalog::Catalog;
 use crate::catalog::survey::Survey;
 use crate::deploy::{META_KEY, Plan, Release};
 use crate::health::HealthStatus;
@@ -177,6 +178,7 @@ fn each_certainty_of_the_values_has_its_problem() {
 
     let mut new = Facts::new("a".into(), UNIX_EPOCH);
     new.knowledge = Knowledge::default();
+    new.catalog = Catalog::of_nodes("a".into(), [], true);
     assert_eq!(codes(&new), ["services-unknown", "values-unknown"]);
 }
 
@@ -339,7 +341,7 @@ fn with_instances(instances: &[[&str; 3]]) -> Facts {
     });
 
     let mut facts = cluster(&[]);
-    facts.catalog = crate::catalog::Catalog::of_nodes("a".into(), nodes, false);
+    facts.catalog = Catalog::of_nodes("a".into(), nodes, false);
     facts.survey = Survey::of(&facts.catalog).into();
     facts
 }

@@ -31,8 +31,8 @@ faults! {
     /// The agent has no values yet, because it hasn't reached its cluster.
     Error VALUES_UNKNOWN: Unknown { awaited: String }
         "Its reads of shared values fail until it has caught up, and it is waiting for {awaited}.",
-        "Correct the other findings, or try again in a moment. If there is no cluster yet, `serf kv accept` starts \
-         without one.";
+        "Correct the other findings, or try again in a moment. Run `serf force-leave NAME` for a member that is gone \
+         for good. If there is no cluster yet, `serf kv accept` starts without one.";
     /// The agent [is waiting](running.md#when-members-are-gone) for silent members or seeds, or serves possibly stale
     /// values without them.
     Error VALUES_UNCONFIRMED: Unconfirmed { awaited: String, effect: &'static str }

@@ -4,6 +4,7 @@ pub(super) mod report;
 
 use std::io::ErrorKind;
 
+use serfdom_agent::command_line::sort_by_key;
 use serfdom_agent::config::{HostNames, Kind, load};
 use serfdom_client::DialError;
 use serfdom_client::remote::problems::Problem;
@@ -118,8 +119,10 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let has_health_fault = shows_health && !of_health.is_empty();
     let is_healthy = report.findings.is_empty() && !(is_health_required && has_health_fault);
     if shows_health {
-        let unexplained = Vec::from_iter(report.unexplained(of_health));
-        report.findings.extend(unexplained.into_iter().chain(drains));
+        let mut added = Vec::from_iter(report.unexplained(of_health).chain(drains));
+        // Scripts get them by member, and whole services last.
+        sort_by_key(&mut added, |it| (it.node.is_empty(), it.node.clone(), it.service_id.clone(), it.check.is_some()));
+        report.findings.extend(added);
     }
 
     let mut text = lines(&report.findings);
