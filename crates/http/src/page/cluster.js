@@ -11,6 +11,8 @@ export const STATES = ["failed", "unreachable", "failing", "warning", "drained",
 
 // The checks and drains of a member arrive within this time after the agent has gained sight of it.
 const FIRST_SIGHT_MS = 5000;
+// A badge does not wrap, so it shows only this many characters of a version.
+const VERSION_MAX = 20;
 
 /** @param {{state: State}} a @param {{state: State}} b */
 const byState = (a, b) => STATES.indexOf(a.state) - STATES.indexOf(b.state);
@@ -23,7 +25,7 @@ let cached;
 
 /** The cluster, as far as the store has it. */
 export function currentCluster() {
-  const sources = [store.members, store.instances, store.instancesRevision, store.history];
+  const sources = [store.members, store.instances, store.instancesRevision, store.history, store.lists.services];
   if (!cached || cached.sources.some((source, index) => source !== sources[index])) {
     cached = { sources, cluster: combine() };
   }
@@ -49,7 +51,12 @@ function combine() {
   });
   members.sort((a, b) => byState(a, b) || compare(a.name, b.name));
 
-  const services = [...groupBy(instances, serviceName)].map(([name, own]) => summarize(name, own));
+  const document = store.lists.services?.document;
+  /** @type {Map<string, ListedService>} */
+  const byName = new Map(Array.isArray(document) ? document.map((service) => [service.name, service]) : []);
+  const services = [...groupBy(instances, serviceName)].map(([name, own]) =>
+    summarize(byName.get(name) ?? { name }, own)
+  );
   services.sort((a, b) => byState(a, b) || share(a) - share(b) || compare(a.name, b.name));
   return { members, services, isFirstSight: onsets.isFirstSight.bind(onsets) };
 }
@@ -57,23 +64,27 @@ function combine() {
 /** Names of services match in any case. @param {ListedInstance} instance */
 export const serviceName = (instance) => instance.name.toLowerCase();
 
+/** Whether a deploy keeps the instance out of rotation. @param {ListedInstance} instance */
+export const isHeld = ({ deploy = "running" }) => deploy !== "running";
+
 /** Names of sites match in any case. Empty for a member without the tag. @param {ListedMember} member */
 export const siteOf = (member) => member.tags.site?.toLowerCase() ?? "";
 
 /** @param {Service} service */
 const share = (service) => service.available / service.instances.length;
 
-/** @param {string} name @param {Instance[]} instances @returns {Service} */
-function summarize(name, instances) {
+/** @param {ListedService} listed @param {Instance[]} instances @returns {Service} */
+function summarize({ name, version, minimum = 0 }, instances) {
   instances.sort((a, b) => byState(a, b) || compare(a.node, b.node) || compare(a.id, b.id));
   const available = instances.filter((instance) => instance.available).length;
+  const service = { name, version, minimum, instances, available };
 
   const worst = instances[0].state;
-  if (!available) return { name, instances, available, state: "failed" };
+  if (!available) return { ...service, state: "failed" };
 
-  // A drain is deliberate, so a service that still has an instance stays healthy.
-  const isDegraded = worst === "failed" || worst === "unreachable" || worst === "failing";
-  return { name, instances, available, state: isDegraded ? "warning" : "healthy" };
+  // A drain is deliberate, so a service that still has enough instances stays healthy.
+  const isDegraded = worst === "failed" || worst === "unreachable" || worst === "failing" || available < minimum;
+  return { ...service, state: isDegraded ? "warning" : "healthy" };
 }
 
 /** @param {Problem[]} problems @param {string} node @param {Onsets} onsets @returns {Judged} */
@@ -91,6 +102,8 @@ const isNear = (time, sightings) => sightings.some((sighting) => Math.abs(time -
 class Onsets {
   /** @type {Map<string, HistoryEntry>} */
   #entries = new Map();
+  /** @type {Map<string, HistoryEntry>} The last drain or deploy of each instance. */
+  #holds = new Map();
   /** @type {Map<string, Set<string>>} The IDs of the drained services, by node. */
   #drainedServices = new Map();
   /** @type {Map<string, number[]>} When the agent gained sight of a member or of one of its services, by node. */
@@ -105,6 +118,7 @@ class Onsets {
       const key = `${node}\n${service_id}\n${check}`;
       if (/(^|-)(failing|drained)$/.test(change)) this.#entries.set(key, entry);
       if (/(^|-)(passing|undrained)$/.test(change)) this.#entries.delete(key);
+      if (change === "service-drained" || change === "deploy") this.#holds.set(`${node}\n${service_id}`, entry);
       this.#followServiceDrains(entry);
       this.#followSightings(entry);
     }
@@ -143,6 +157,11 @@ class Onsets {
     return this.#drainedServices.get(node)?.has(serviceId) ?? false;
   }
 
+  /** @param {string} node @param {string} serviceId */
+  ofHold(node, serviceId) {
+    return this.#holds.get(`${node}\n${serviceId}`);
+  }
+
   /** Without an ID it is about the node, and without a check about the drain. @param {string} node */
   of(node, serviceId = "", check = "") {
     return this.#entries.get(`${node}\n${serviceId}\n${check}`);
@@ -169,7 +188,7 @@ function memberProblems(member, instances, onsets) {
 
   for (const instance of instances) {
     for (const problem of instance.problems) {
-      if (problem.textOnMember) problems.push({ ...problem, text: problem.textOnMember });
+      if (problem.textOnMember) problems.push({ ...problem, text: problem.textOnMember, label: undefined });
     }
   }
   return problems;
@@ -192,9 +211,25 @@ function drain(texts, onset) {
  * All instances of a drained member have the status `drained`. Only the history then shows the drain of a service.
  * @param {ListedInstance} instance @param {ListedMember | undefined} member @param {Onsets} onsets
  */
-function hasOwnDrain({ status, node, id }, member, onsets) {
-  if (status !== "drained") return false;
+function hasOwnDrain(instance, member, onsets) {
+  const { status, node, id } = instance;
+  if (status !== "drained" || isHeld(instance)) return false;
   return member?.tags.drained !== "true" || onsets.isServiceDrained(node, id);
+}
+
+/** @param {ListedInstance} instance A deploy holds it. @param {HistoryEntry | undefined} onset @returns {Problem} */
+function hold({ id, deploy, version = "" }, onset) {
+  const hasFailed = deploy === "failed";
+  const short = version.length > VERSION_MAX ? `${version.slice(0, VERSION_MAX)}…` : version;
+  const label = hasFailed ? "deploy failed" : deploy === "waiting" ? "waiting for its version" : `deploying ${short}`;
+  return {
+    state: hasFailed ? "failing" : "drained",
+    label,
+    text: label[0].toUpperCase() + label.slice(1),
+    textOnMember: `Service ${id}: ${label}`,
+    detail: hasFailed ? onset?.reason : undefined,
+    since: onset?.time,
+  };
 }
 
 /** @param {Check} check */
@@ -210,13 +245,16 @@ function instanceProblems(instance, member, onsets) {
     return [instance.available ? { ...problem, text: `${problem.text}, still in service` } : problem];
   }
 
+  // An application is expected to be down while a deploy holds it.
+  const checks = instance.checks.filter(({ scope }) => scope === "node" || !isHeld(instance));
   /** @type {Problem[]} */
-  const problems = instance.checks.filter(isFailing).map(({ name, scope, error }) => {
+  const problems = checks.filter(isFailing).map(({ name, scope, error }) => {
     if (scope === "node") return memberCheck(name, error, onsets.of(node, "", name));
     const texts = { text: `Check ${name} not passing`, textOnMember: `Check ${name} of ${id} not passing` };
     const since = onsets.of(node, id, name)?.time;
     return { state: "failing", ...texts, detail: error, since };
   });
+  if (isHeld(instance)) problems.unshift(hold(instance, onsets.ofHold(node, id)));
   if (status === "drained" && member?.tags.drained === "true") {
     problems.push(drain({ text: "Member drained" }, onsets.of(node)));
   }
@@ -242,6 +280,9 @@ function absence(state, member) {
 export function hasState(subject, state) {
   return subject.state === state || subject.problems.some((problem) => problem.state === state);
 }
+
+/** As `key=value`, without the entry in which the agent announces a deploy. @param {ListedInstance} instance */
+export const metadata = ({ meta }) => pairs(meta).filter((pair) => !pair.startsWith("serfdom_deploy="));
 
 /** What a search for members matches. It includes the words of the command line. @param {Member} member */
 export function memberTexts(member) {

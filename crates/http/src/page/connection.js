@@ -105,6 +105,7 @@ class Session {
     if (view === "values") others.push(this.#loadValues(summary));
     if (view === "values" && subject) others.push(this.#loadVersions(subject, summary));
     if (view === "services" && summary.site) others.push(this.#loadLocal(subject.toLowerCase(), summary));
+    if (store.instances?.size) others.push(this.#loadServices(summary));
     others.push(this.#loadOptional("problems", "v1/problems", every(showsProblems ? PROBLEMS_MS : TITLE_PROBLEMS_MS)));
     Promise.all(others).catch((error) => this.end(error));
 
@@ -179,6 +180,12 @@ class Session {
   /** @param {string} key @param {Summary} summary */
   #loadVersions(key, summary) {
     return this.#loadOptional("versions", `v1/kv-history?key=${encodeURIComponent(key)}`, summary.values_revision, key);
+  }
+
+  /** The page only needs their versions and minimums, which are shared values. @param {Summary} summary */
+  #loadServices(summary) {
+    const names = currentCluster().services.map(({ name }) => name).sort();
+    return this.#loadOptional("services", "v1/services", `${summary.values_revision} ${names}`);
   }
 
   /** @param {string} service @param {Summary} summary */

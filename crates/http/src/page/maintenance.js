@@ -6,7 +6,7 @@ import { changeMember, dialogButton } from "./dialog.js";
 import { h } from "./dom.js";
 import { code, untrusted } from "./parts.js";
 import { store } from "./store.js";
-import { percent, printable } from "./text.js";
+import { number, percent, plural, printable } from "./text.js";
 
 const WEIGHT_MAX = 65_535;
 
@@ -29,8 +29,10 @@ export function instanceActions(instance) {
   const { node, id, status, weight, isDrained } = instance;
   if (status === "failed" || status === "leaving") return [null];
 
+  // Ending a drain does not release an instance from a deploy, but a deploy may be waiting for that of the member.
+  const isMemberDrained = store.members?.some(({ name, tags }) => name === node && tags.drained === "true");
   const drain = status === "drained" && !isDrained
-    ? drainButton({ node, isDrained: true }, "End member drain")
+    ? isMemberDrained && drainButton({ node, isDrained: true }, "End member drain")
     : drainButton({ node, serviceId: id, isDrained });
   // The status of an instance with the weight 0 does not show whether it also has a drain.
   return [h("div.actions", null, weightButton(instance), weight > 0 && drain)];
@@ -51,7 +53,7 @@ function drainButton(target, text = target.isDrained ? "End drain" : "Drain") {
     title: "Drain",
     subject: subjectOf(node, serviceId),
     effect: effectOfDrain(target),
-    fields: isDrained ? undefined : (form) => [reasonField(form), outageWarning(target)],
+    fields: isDrained ? undefined : (form) => [reasonField(form), preview(outageWarning(node, serviceId))],
     confirm: isDrained ? "End drain now" : "Drain now",
     async send(form) {
       const parameters = { service: serviceId, reason: form.get("reason").trim() };
@@ -65,17 +67,25 @@ function drainButton(target, text = target.isDrained ? "End drain" : "Drain") {
 /** @param {PageForm} form */
 const reasonField = (form) => form.field("reason", "Reason (optional)", { placeholder: "At most 200 bytes" });
 
-/** @param {DrainTarget} target */
-function outageWarning({ node, serviceId }) {
-  const isTaken = (/** @type {Instance} */ it) => it.node === node && (!serviceId || it.id === serviceId);
-  const emptied = currentCluster().services.filter(({ instances }) => {
-    const available = instances.filter((it) => it.available);
-    return available.length > 0 && available.every(isTaken);
+/** @param {Content} content */
+const preview = (content) => h("p.preview", { role: "status" }, content);
+
+/**
+ * Names the services that would be empty or below their minimum without a member, or without one of its instances.
+ * @param {string} node @param {string} serviceId Empty for the whole member.
+ */
+function outageWarning(node, serviceId) {
+  const isTaken = (/** @type {Instance} */ it) =>
+    it.available && it.node === node && (!serviceId || it.id === serviceId);
+  const shortfalls = currentCluster().services.flatMap(({ name, minimum = 0, available, instances }) => {
+    const left = available - instances.filter(isTaken).length;
+    if (left === available || left >= Math.max(minimum, 1)) return [];
+    if (!left) return [`${name} with no available instance`];
+    return [`${name} with ${plural(left, "available instance")}, below its minimum of ${number(minimum)}`];
   });
 
-  const names = printable(emptied.map(({ name }) => name).join(", "));
-  const text = `This leaves ${names} with no available instance.`;
-  return emptied.length > 0 && h("p.preview", { role: "status" }, h("span.cause", { "data-state": "failed" }, text));
+  const text = printable(`This leaves ${shortfalls.join(", and ")}.`);
+  return shortfalls.length > 0 && h("span.cause", { "data-state": "failed" }, text);
 }
 
 /** @param {DrainTarget} target */
@@ -96,7 +106,7 @@ function weightButton(instance) {
     values: { weight: `${instance.weight}` },
     fields: (form) => [
       form.field("weight", "New weight", { type: "number", min: 0, max: WEIGHT_MAX }),
-      h("p.preview", { role: "status" }, form.get("weight") && effectOfWeight(instance, Number(form.get("weight")))),
+      preview(form.get("weight") && effectOfWeight(instance, Number(form.get("weight")))),
     ],
     confirm: "Set weight",
     async send(form) {
@@ -113,13 +123,11 @@ function effectOfWeight(instance, weight) {
   if (!Number.isInteger(weight) || weight < 0 || weight > WEIGHT_MAX) {
     return `Enter a whole number from 0 to ${WEIGHT_MAX}.`;
   }
+  if (!weight) return outageWarning(instance.node, instance.id) || "This takes the instance out of rotation.";
 
   const all = currentCluster().services.find(({ name }) => name === serviceName(instance))?.instances ?? [];
   const others = all.filter((it) => it.available && !(it.node === instance.node && it.id === instance.id));
   const total = others.reduce((sum, it) => sum + it.weight, weight);
-
-  if (!total) return h("span.cause", { "data-state": "failed" }, "This leaves the service with no available instance.");
-  if (!weight) return "This takes the instance out of rotation.";
   return `While it is available, it gets ${percent(weight, total)} of the traffic.`;
 }
 

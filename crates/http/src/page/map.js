@@ -198,6 +198,8 @@ function tile({ member, state, problems }, size, attributes) {
 
 /** A member that still serves must not look as if it could be rebooted. @param {Member} member @param {State} state */
 function stateText({ instances }, state) {
+  const label = instances.find((it) => it.state === state && it.problems[0]?.label)?.problems[0].label;
+  if (label) return printable(label);
   if (state !== "drained" || !instances.some((it) => it.available)) return state;
 
   const drained = instances.filter((it) => it.state === "drained").map((it) => it.id);

@@ -18,6 +18,9 @@ export const symbol = (state) => h("i.symbol", { "data-state": state });
 /** @param {State} state @param {string} [text] */
 export const badge = (state, text = state) => h("span.badge", { "data-state": state }, symbol(state), text);
 
+/** @param {Judged} subject */
+export const stateBadge = ({ state, problems }) => badge(state, printable(problems[0]?.label ?? state));
+
 /** @param {string} name */
 export const memberLink = (name) => h("a.name", { href: href("members", name) }, untrusted(name));
 
@@ -34,6 +37,12 @@ export function endpoint({ addr, raw_addr, port }) {
   if (raw_addr) return raw_addr;
   if (port === null) return addr;
   return addr.includes(":") ? `[${addr}]:${port}` : `${addr}:${port}`;
+}
+
+/** The installed version. The state names one that is still being installed. @param {ListedInstance} instance */
+export function installedVersion({ version, deploy }) {
+  const isInstalled = deploy === "running" || deploy === "waiting";
+  return isInstalled && version && h("p.muted", null, "version ", untrusted(version));
 }
 
 /** @param {Onset} [onset] */
@@ -62,10 +71,10 @@ export function stateWithReasons({ state, problems }) {
 
   // "Member failed" would only repeat the badge.
   const [first, ...others] = problems;
-  const why = first.text === `Member ${state}`
+  const why = first.label || first.text === `Member ${state}`
     ? first.detail && h("bdi.detail", null, printable(first.detail))
     : cause(first);
-  return [badge(state), " ", since(first), why && h("p.reason", null, why), reasons(others)];
+  return [stateBadge({ state, problems }), " ", since(first), why && h("p.reason", null, why), reasons(others)];
 }
 
 /** The first names as links, and the number of the others. @param {string[]} names @param {number} limit */

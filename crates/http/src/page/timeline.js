@@ -66,9 +66,24 @@ const described = new WeakMap();
 
 /** @param {HistoryEntry} entry @returns {Change} */
 function describe(entry) {
-  const result = ACTIONS.has(entry.change) ? describeAction(entry) : describeState(entry);
+  const describeKind = entry.change === "deploy"
+    ? describeDeploy
+    : ACTIONS.has(entry.change)
+    ? describeAction
+    : describeState;
+  const result = describeKind(entry);
   described.set(entry, result);
   return result;
+}
+
+/**
+ * Only the reason tells a success from a failure, so both have the symbol of an action.
+ * @param {HistoryEntry} entry @returns {Change}
+ */
+function describeDeploy(entry) {
+  const service = entry.service_id ?? entry.service;
+  const reason = `${service ? `service ${service}` : "deploy"}: ${entry.reason}`;
+  return describeAction({ ...entry, reason, service_id: undefined });
 }
 
 /** @param {HistoryEntry} entry @returns {Change} */

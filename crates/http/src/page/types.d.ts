@@ -53,6 +53,16 @@ interface ListedInstance {
   status: string;
   available: boolean;
   checks: Check[];
+  /** The one that a deploy has installed, is installing, or has failed to install. */
+  version?: string;
+  deploy?: "running" | "waiting" | "deploying" | "failed";
+}
+
+interface ListedService {
+  name: string;
+  /** That of its last successful deploy. */
+  version?: string;
+  minimum?: number;
 }
 
 interface HistoryEntry {
@@ -113,7 +123,7 @@ interface Lists {
   versions: ValueVersion[];
 }
 
-type ListName = "problems" | "versions" | "local";
+type ListName = "problems" | "versions" | "local" | "services";
 
 /** A response, or why there is none. */
 interface OptionalList {
@@ -166,6 +176,8 @@ interface Problem extends Onset {
   detail?: string;
   /** The text among the problems of the member. Only a problem of a single service has it. */
   textOnMember?: string;
+  /** Replaces the word of the state in a badge. */
+  label?: string;
 }
 
 interface Judged {
@@ -186,8 +198,7 @@ interface Member extends ListedMember, Judged {
   instances: Instance[];
 }
 
-interface Service {
-  name: string;
+interface Service extends ListedService {
   state: State;
   available: number;
   instances: Instance[];

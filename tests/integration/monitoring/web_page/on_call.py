@@ -7,10 +7,10 @@ from pathlib import Path
 from urllib.parse import quote
 from urllib.request import Request
 
-from harness import HTTP, run, until
+from harness import HTTP, run, start, until
 from selenium.webdriver import Keys
 
-from .agents import PageAgent
+from .agents import CLEANUP, PageAgent
 from .browser import Page
 from .foreign_text import ESCAPED, HOSTILE, assert_inert
 
@@ -124,6 +124,63 @@ def weight_is_previewed_set_and_reset(page: Page) -> None:
     page.shows(".preview", "no available instance")
 
 
+def drain_and_weight_warn_below_the_minimum(page: Page) -> None:
+    local = PageAgent("web-1", services=[WEB])
+    PageAgent("web-2", local, services=[WEB])
+    page.open(local, "services/web")
+    local.command("services minimum web 2")
+    page.shows(".facts", "Minimum 2 instances")
+
+    warning = "This leaves web with 1 available instance, below its minimum of 2."
+    page.activate("Weight of web on web-2")
+    page.fill("New weight", "0")
+    page.shows(".preview", warning)
+    page.go("members/web-2")
+    page.activate("Drain web-2")
+    page.shows(".preview", warning)
+
+    page.activate("Drain now")
+    page.shows(".status", "Drained.")
+    page.go("services/web")
+    page.shows(".facts", "Minimum 2 instances only 1 available")
+    assert page.count("h1 [data-state=warning]") == 1
+
+
+def deploy_shows_its_progress_and_its_outcome(page: Page) -> None:
+    # The script ends when the test has written its exit code.
+    deploy = {"run": "until test -s code; do sleep 0.1; done; exit $(cat code)", "drain_time": "1s"}
+    local = PageAgent("web-1", data_dir="deployed-web-1", services=[WEB | {"deploy": deploy}])
+    page.open(local, "services/web")
+    page.shows("tbody tr", "web-1 healthy")
+
+    command = start("deploy", f"{local.program} deploy -rpc-addr={local.rpc_address} web v18")
+    CLEANUP.callback(command.kill)
+    page.shows("tbody .badge", "deploying v18")
+    assert page.texts("tbody button") == ["Weight"]
+
+    Path("code").write_text("3")
+    page.shows("tbody tr", "web-1 deploy failed", "exit status 3")
+    page.shows(".timeline li", "web-1 service web: the deploy of v18 failed: exit status 3")
+    page.go("members/web-1")
+    page.shows("tbody .badge", "deploy failed")
+    assert page.texts("tbody button") == ["Weight"]
+
+    Path("code").write_text("0")
+    local.command("deploy web v19")
+    page.shows("tbody tr", "web healthy", "version v19")
+    page.go("services/web")
+    page.shows(".facts", "Version v19")
+    page.shows(".timeline li", "web-1 service web: deployed v19")
+    assert not page.texts("tbody .tag")
+
+    # An agent only waits for a moment, unless it is cut off from its cluster.
+    page.script("""const { store, changed } = await import("./page/store.js");
+        store.instances.forEach((it) => Object.assign(it, { deploy: "waiting", status: "drained", available: false }));
+        store.instancesRevision++;
+        changed();""")
+    page.shows("tbody .badge", "waiting for its version")
+
+
 def change_of_a_value_is_undone(page: Page) -> None:
     key, flags = "a/../b&c", 2**64 - 1
     agent = PageAgent("lb-1")
@@ -203,5 +260,6 @@ def actions_appear_once_with_their_sender(page: Page) -> None:
 
 TESTS = [service_beyond_its_role_is_a_problem, many_problems_are_capped_and_stay_text,
          problems_keep_the_order_and_the_fields_of_the_agent, dead_member_has_a_next_step_and_is_removed,
-         weight_is_previewed_set_and_reset, change_of_a_value_is_undone, service_shows_its_dns_name_and_sites,
+         weight_is_previewed_set_and_reset, drain_and_weight_warn_below_the_minimum, deploy_shows_its_progress_and_its_outcome,
+         change_of_a_value_is_undone, service_shows_its_dns_name_and_sites,
          send_asks_before_it_reaches_everyone_and_offers_a_rolling_deploy, actions_appear_once_with_their_sender]

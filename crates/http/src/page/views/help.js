@@ -10,7 +10,7 @@ const JOBS = [
   ["Shift traffic", "Open the service, and choose Weight.", "serf services weight web green=10%"],
   ["Undo a change", "Open the key under Values, and restore a version.", "serf kv revert KEY"],
   ["Remove a member", "Open the failed member, and choose Remove.", "serf force-leave -prune NAME"],
-  ["Roll out a deploy", "Fill in the query under Send, and copy the command.", "serf query -h"],
+  ["Roll out a deploy", "Start it in a terminal, and open the service to watch.", "serf deploy web v18"],
   ["Manage access", "Roles, invitations and keys are only on the command line.", "serf trust -h"],
 ];
 
@@ -18,10 +18,10 @@ const JOBS = [
 const MEANINGS = [
   ["healthy", "In rotation."],
   ["failed", "The member is down, or the service has no available instance."],
-  ["failing", "A health check fails."],
+  ["failing", "A health check fails, or a deploy has failed."],
   ["unreachable", "Several members cannot reach it."],
   ["warning", "It works, but needs attention, like a service that has lost an instance."],
-  ["drained", "Out of rotation on purpose."],
+  ["drained", "Out of rotation on purpose, or for a deploy."],
   ["leaving", "The agent is shutting down."],
   ["left", "The member has left the cluster."],
 ];

@@ -1,6 +1,6 @@
 // One member: its state with the reason, its services and checks, its tags, and its history.
 
-import { roundTrip, siteOf } from "../cluster.js";
+import { metadata, roundTrip, siteOf } from "../cluster.js";
 import { dialogPanel } from "../dialog.js";
 import { h } from "../dom.js";
 import { ACTIONS_COLUMN, instanceActions, memberAction, removeButton } from "../maintenance.js";
@@ -68,10 +68,10 @@ function servicesPanel({ instances }) {
     parts.row(
       it.id,
       [parts.serviceLink(it.name), it.id !== it.name && h("p.muted", null, parts.untrusted(it.id))],
-      parts.badge(it.state),
-      parts.untrusted(parts.endpoint(it)),
+      parts.stateBadge(it),
+      [parts.untrusted(parts.endpoint(it)), parts.installedVersion(it)],
       parts.checks(it.checks.filter((check) => check.scope === "service"), it),
-      parts.tags([...it.tags, ...pairs(it.meta)]),
+      parts.tags([...it.tags, ...metadata(it)]),
       ...instanceActions(it),
     )
   );

@@ -1,13 +1,13 @@
 // One service: its instances, and its history.
 
-import { siteOf } from "../cluster.js";
+import { metadata, siteOf } from "../cluster.js";
 import { dialogPanel } from "../dialog.js";
 import { h } from "../dom.js";
 import { ACTIONS_COLUMN, instanceActions } from "../maintenance.js";
 import * as parts from "../parts.js";
 import { href, hrefWith } from "../router.js";
 import { listFor, store } from "../store.js";
-import { compare, groupBy, number, pairs, percent, plural, search } from "../text.js";
+import { compare, groupBy, number, percent, plural, search } from "../text.js";
 import { historyOf, timeline } from "../timeline.js";
 
 const CHANGES_MAX = 20;
@@ -50,13 +50,18 @@ export function serviceView({ services }, { subject, parameters }) {
   ];
 }
 
-/** How clients find the service, and where it runs. @param {Service} service */
-function discoveryPanel({ name, instances }) {
+/** How clients find the service, and what runs where. @param {Service} service */
+function discoveryPanel({ name, version, minimum, available, instances }) {
   const dnsName = DNS_LABEL.test(name) && `${name}.service.${store.summary?.dns_domain}`;
   const local = listFor("local", name)?.document;
 
   /** @type {[string, Content][]} */
   const rows = [["DNS name", dnsName ? parts.code(dnsName) : "none, because the name is not a valid host name"]];
+  if (version) rows.push(["Version", parts.untrusted(version)]);
+  if (minimum) {
+    const shortfall = available < minimum && parts.badge("warning", `only ${number(available)} available`);
+    rows.push(["Minimum", [plural(minimum, "instance"), " ", shortfall]]);
+  }
   if (store.summary?.site) rows.push(["Sites", sitesOf(instances)]);
   if (Array.isArray(local)) rows.push(["Local group", [sitesOf(local), dnsName && parts.code(`local.${dnsName}`)]]);
   return h("section.panel", { "aria-label": "Discovery" }, parts.facts(rows));
@@ -87,8 +92,10 @@ const textsOf = (
   it.state,
   it.status,
   it.site ? `site=${it.site}` : "",
+  it.version ? `version=${it.version}` : "",
+  it.problems[0]?.label ?? "",
   ...it.tags,
-  ...pairs(it.meta),
+  ...metadata(it),
 ];
 
 /** The weight, and its share among the available instances. @param {Instance} instance @param {number} total */
@@ -105,10 +112,14 @@ function instancesPanel(instances, totalWeight) {
       JSON.stringify([it.id, it.node]),
       [parts.memberLink(it.node), it.id !== it.name && h("p.muted", null, parts.untrusted(it.id))],
       parts.stateWithReasons(it),
-      [parts.untrusted(parts.endpoint(it)), it.site && h("p.muted", null, "site ", parts.untrusted(it.site))],
+      [
+        parts.untrusted(parts.endpoint(it)),
+        it.site && h("p.muted", null, "site ", parts.untrusted(it.site)),
+        parts.installedVersion(it),
+      ],
       weightOf(it, totalWeight),
       parts.checks(it.checks, it),
-      parts.tags([...it.tags, ...pairs(it.meta)]),
+      parts.tags([...it.tags, ...metadata(it)]),
       ...instanceActions(it),
     )
   );
