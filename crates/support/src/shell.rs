@@ -70,15 +70,15 @@ pub async fn run(script: &str, file: Option<&Path>, limit: Duration) -> Result<(
     run_command(command, SHELL, limit).await
 }
 
-/// Like [`run`], with further environment variables.
+/// Like [`run`], with further environment variables. The error comes with the last lines of the output.
 pub async fn run_with(
     script: &str,
     variables: &[(&str, String)],
     limit: Duration,
-) -> Result<(), CommandError> {
+) -> Result<(), (CommandError, String)> {
     let mut command = shell(script);
     command.envs(variables.iter().cloned());
-    run_command(command, SHELL, limit).await
+    run_to_end(command, SHELL, limit).await
 }
 
 /// Like [`run`], for a program and its arguments. No shell interprets them.
@@ -128,7 +128,7 @@ pub async fn output(script: &str, limit: Duration, size_max: usize) -> Result<Ve
 
     match result {
         Ok(bytes) => Ok(bytes),
-        Err(cause) => Err(with_end_of_output(cause, errors).await),
+        Err(cause) => Err(with_output(cause, &end_of(errors).await)),
     }
 }
 
@@ -162,17 +162,24 @@ impl CommandError {
 }
 
 async fn run_command(command: Command, name: &str, limit: Duration) -> Result<(), CommandError> {
+    run_to_end(command, name, limit).await.map_err(|(cause, output)| match cause {
+        CommandError::Exit(_) => with_output(cause, &output),
+        _ => cause,
+    })
+}
+
+async fn run_to_end(command: Command, name: &str, limit: Duration) -> Result<(), (CommandError, String)> {
     let tree = ProcessTree::default();
     let setup = |command: &mut Command| tree.prepare(command.stdin(Stdio::null()));
     let (leader, mut output, _reservation) = spawn_command(command, setup)
-        .map_err(|source| CommandError::Start { name: name.to_owned(), source })?;
+        .map_err(|source| (CommandError::Start { name: name.to_owned(), source }, String::new()))?;
     let mut group = KillOnDrop::new(tree, leader);
 
     let status = tokio::select! {
-        status = group.leader.wait() => status?,
+        status = group.leader.wait() => status.map_err(|error| (error.into(), String::new()))?,
         () = sleep(limit) => {
             group.kill_in_background();
-            return Err(CommandError::Timeout(limit));
+            return Err((CommandError::Timeout(limit), output.text()));
         }
         never = output.read(REPORTED_MAX).then(|()| pending()) => never,
     };
@@ -181,16 +188,18 @@ async fn run_command(command: Command, name: &str, limit: Duration) -> Result<()
         return Ok(());
     }
 
-    Err(with_end_of_output(CommandError::Exit(status), output).await)
+    Err((CommandError::Exit(status), end_of(output).await))
+}
+
+async fn end_of(mut output: Output) -> String {
+    // A background process may keep the output open.
+    let _ = timeout(Duration::from_millis(100), output.read(REPORTED_MAX)).await;
+    output.text()
 }
 
 /// Appends the end of a script's output to the description of its failure, on one line.
-async fn with_end_of_output(cause: CommandError, mut output: Output) -> CommandError {
-    // A background process may keep the output open.
-    let _ = timeout(Duration::from_millis(100), output.read(REPORTED_MAX)).await;
-    let text = String::from_utf8_lossy(output.tail.make_contiguous());
-    let words: Vec<&str> = text.split_whitespace().collect();
-
+fn with_output(cause: CommandError, output: &str) -> CommandError {
+    let words: Vec<&str> = output.split_whitespace().collect();
     if words.is_empty() {
         cause
     } else {
@@ -241,6 +250,10 @@ impl Output {
             self.tail.extend(&buffer[..len]);
             self.tail.drain(..self.tail.len().saturating_sub(kept));
         }
+    }
+
+    fn text(&mut self) -> String {
+        String::from_utf8_lossy(self.tail.make_contiguous()).into_owned()
     }
 
     /// Keeps reading in a task. A daemon that the script has started would receive SIGPIPE from a closed pipe.

@@ -266,7 +266,7 @@ async fn doctor_part(agent: &Client, flags: &Flags, listing: &Listing, picture: 
     report.findings.extend(Vec::from_iter(report.unexplained(errors)));
 
     let is_healthy = report.findings.is_empty();
-    report.findings.extend(listing.items.values().flat_map(|items| drains(items)));
+    report.findings.extend(listing.items.values().flat_map(|items| drains(items, &picture.problems)));
     let document = report.document(is_healthy);
 
     // A dead machine has the same code as in the list. Scripts keep that of the probe.

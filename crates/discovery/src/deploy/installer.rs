@@ -186,7 +186,7 @@ impl Installer {
             (self.release, self.requested) = (Some(release.clone()), None);
         } else if self.release.as_ref() != Some(release) {
             self.requested = Some(release.clone());
-            return Progress::Working("starting".to_owned());
+            return Progress::Working("taking it out of rotation".to_owned());
         }
 
         Progress::Working(match (self.phase, &self.failure) {

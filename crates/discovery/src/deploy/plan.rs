@@ -131,6 +131,12 @@ impl Plan {
         }
     }
 
+    /// Whether `-rollback` undoes a deploy of this version that has begun. Otherwise it changes the service's version.
+    pub fn can_undo(&self, version: &str) -> bool {
+        self.release.as_ref().is_some_and(|current| current.version != version)
+            && self.previous.as_deref() != Some(version)
+    }
+
     /// The value of [`release_key`] after a successful deploy. The error is a later deploy that has finished first.
     pub fn finish(&self, release: &Release) -> Result<Vec<u8>, &Release> {
         let previous = match &self.release {

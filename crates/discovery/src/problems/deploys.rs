@@ -16,18 +16,17 @@ faults! {
         "The service '{service}' has {available} available instance(s), and its minimum is {minimum}.",
         "`serf services {word}` shows which are out, and `serf services minimum {word} N` changes the minimum.";
     /// A deploy has failed on an instance, which stays out of rotation until one succeeds there.
-    Error DEPLOY_FAILED: Failed { service: String, word: String, version: String, reason: String }
+    Error DEPLOY_FAILED: Failed { service: String, word: String, version: String, reason: String, undo: String }
         "Its service '{service}' is out of rotation, because {reason}.",
-        "Fix the cause and run `serf deploy {word} {version}` again, or run `serf deploy -rollback {word}`.";
+        "Fix the cause and run `serf deploy {word} {version}` again{undo}.";
     /// An instance in rotation has missed a deploy, for example during a partition.
     Error VERSION_OUTDATED: Outdated { service: String, word: String, own: String, version: String }
         "Its service '{service}' runs {own}, but should run {version}.",
         "Run `serf deploy {word} {version}`, which only updates the instances that are behind.";
     /// A deploy is under way, has failed or was interrupted.
-    Warning "deploy-unfinished": Unfinished { service: String, word: String, version: String, done: usize, all: usize }
+    Warning "deploy-unfinished": Unfinished { service: String, word: String, version: String, done: usize, all: usize, undo: String }
         "The deploy of {version} to the service '{service}' has not finished: {done} of {all} instances run it.",
-        "Unless it is still running, finish it with `serf deploy {word} {version}`, or undo it with \
-         `serf deploy -rollback {word}`.";
+        "Unless it is still running, finish it with `serf deploy {word} {version}`{undo}.";
     /// The instances of a service still have the weights from a canary that is gone, so a new one gets little traffic.
     Warning "leftover-weights": LeftoverWeights { service: String, word: String, weight: u16 }
         "Instances of the service '{service}' still have the weight {weight}, so a new one gets less than its share.",
@@ -72,7 +71,13 @@ fn of_instance(facts: &Facts, name: &str, plan: &Plan, instance: &Deployed) -> O
             let version = deployment.release.version.clone();
             let has_reason = facts.shows_check_errors && !reason.is_empty();
             let reason = if has_reason { reason.clone() } else { format!("the deploy of {version} failed") };
-            Fault::Failed { service: name.to_owned(), word: word(name), version, reason }
+            Fault::Failed {
+                service: name.to_owned(),
+                word: word(name),
+                undo: undo(name, plan, &version),
+                version,
+                reason,
+            }
         }
         (Stage::Running, Some(wanted)) if deployment.release.is_outdated_by(wanted) => {
             let own = deployment.version().unwrap_or("an unknown version").to_owned();
@@ -96,11 +101,19 @@ fn unfinished(service: &str, plan: &Plan, instances: &[Deployed]) -> Option<Prob
     let fault = Fault::Unfinished {
         service: service.to_owned(),
         word: word(service),
+        undo: undo(service, plan, &version),
         version,
         done,
         all: instances.len(),
     };
     Some(fault.problem().of_service(service))
+}
+
+fn undo(service: &str, plan: &Plan, version: &str) -> String {
+    match plan.can_undo(version) {
+        true => format!(", or undo it with `serf deploy -rollback {}`", word(service)),
+        false => String::new(),
+    }
 }
 
 fn word(name: &str) -> String {

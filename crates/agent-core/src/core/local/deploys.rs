@@ -12,7 +12,7 @@ use serfdom::{Serf, StateError};
 use serfdom_discovery::deploy::{Failure, Plans, Record, read_plans};
 use serfdom_discovery::local::services::{DeployJob, DeployRecords};
 use serfdom_support::files::{self, FileError};
-use serfdom_support::shell::{self, CommandError};
+use serfdom_support::shell;
 use serfdom_support::task::unblock;
 
 use super::error::ReadError;
@@ -97,10 +97,8 @@ async fn store_and_run(job: &DeployJob, file: Arc<DeployFile>) -> Result<(), Fai
         ("SERF_SERVICE_ID", job.service.id.to_string()),
         ("SERF_SERVICE_PORT", job.service.port.to_string()),
     ];
-    shell::run_with(&script.run, &variables, script.timeout).await.map_err(|error| match error {
-        CommandError::WithOutput { cause, output } => Failure { error: cause.to_string(), output },
-        error => Failure::new(error.to_string()),
-    })
+    let result = shell::run_with(&script.run, &variables, script.timeout).await;
+    result.map_err(|(error, output)| Failure { error: error.to_string(), output })
 }
 
 /// The plans of all services, as this node has them now.

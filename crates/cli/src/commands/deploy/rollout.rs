@@ -28,6 +28,7 @@ struct Rollout<'a> {
     left_over: BTreeMap<String, &'static str>,
     /// Whether an instance is known to run the version.
     is_running: bool,
+    can_undo: bool,
     out: &'a mut Output,
 }
 
@@ -94,6 +95,7 @@ pub(super) async fn run(
         finished: BTreeSet::new(),
         left_over: BTreeMap::new(),
         is_running: false,
+        can_undo: false,
         out,
     };
 
@@ -101,7 +103,11 @@ pub(super) async fn run(
     for (node, reason) in &rollout.left_over {
         rollout.report.print(&node.as_str().into(), &Outcome::skipped(*reason), Duration::ZERO, rollout.out);
     }
-    rollout.report.print_totals(rollout.out);
+    if rollout.report.total > 0 {
+        rollout.report.print_totals(rollout.out);
+    } else if result.is_ok() {
+        rollout.out.line_unless_json(format!("All instances already run {}.", target.release.version));
+    }
     result?;
 
     let ServiceRelease { service, release } = target;
@@ -133,13 +139,24 @@ impl Rollout<'_> {
                 return Err("Error: the results cannot be printed, so the deploy has stopped".into());
             }
             let limit = self.options.health_timeout;
-            let look = async |time_left| self.next(time_left).await;
+            // A script sees no progress, so a deploy that cannot even begin would seem to hang.
+            let mut warns = self.finished.is_empty();
+            let look = async |time_left: Duration| {
+                let next = self.next(time_left).await;
+                if let Err(Obstacle::Outage(outage)) = &next
+                    && !time_left.is_zero()
+                    && std::mem::take(&mut warns)
+                {
+                    info::warn(&format!("the deploy is waiting for up to {limit}, because {outage}"));
+                }
+                next
+            };
             match retry(limit, "the next batch", look).await {
                 Ok(Next::Batch(plan)) => self.run_batch(*plan).await?,
                 Ok(Next::Nothing) => return Ok(()),
                 Ok(Next::GiveWayTo(later)) => return Err(gave_way(&later)),
                 Err(Obstacle::Outage(outage)) => {
-                    return Err(self.stopped(&format!("{outage}. Repair that, or add -allow-outage")));
+                    return Err(self.stopped(&format!("{outage}. To go ahead anyway, add -allow-outage")));
                 }
                 Err(obstacle) => return Err(self.stopped(&obstacle.to_string())),
             }
@@ -157,6 +174,7 @@ impl Rollout<'_> {
             members.iter().map(|(name, it)| (name.clone(), it.unwrap_or("the deploy has stopped"))).collect();
         self.report.total = self.finished.len() + members.len();
         self.is_running |= state.is_running_anywhere(&release.version);
+        self.can_undo = state.can_undo(&release.version);
         if let Some(later) = state.later_version(release) {
             return Ok(Next::GiveWayTo(later));
         }
@@ -218,8 +236,12 @@ impl Rollout<'_> {
 
     fn stopped(&self, reason: &str) -> Failure {
         let service = shell_argument(&self.target.service, "SERVICE");
-        let reason = escape_control(reason);
-        format!("Error: {reason}.\nRun the command again to finish the deploy, or `serf deploy -rollback {service}` to undo it.").into()
+        let mut message =
+            format!("Error: {}.\nRun the command again to finish the deploy", escape_control(reason));
+        if self.can_undo && (self.is_running || !self.finished.is_empty()) {
+            message += &format!(", or `serf deploy -rollback {service}` to undo it");
+        }
+        (message + ".").into()
     }
 }
 

@@ -68,6 +68,10 @@ impl State {
         Some(latest.version.clone())
     }
 
+    pub(super) fn can_undo(&self, version: &str) -> bool {
+        self.plan.can_undo(version)
+    }
+
     pub(super) fn is_running_anywhere(&self, version: &str) -> bool {
         self.instances.iter().any(|(_, deployment)| deployment.as_ref().is_some_and(|it| it.runs(version)))
     }
@@ -154,10 +158,19 @@ impl State {
                 " The deploy of {unfinished} has not finished. Unless it is still running, finish it with `{command}`."
             );
         } else if let Some(version) = version
-            && self.members_without(version).values().any(Option::is_none)
+            && self
+                .instances
+                .iter()
+                .any(|(instance, deployment)| needs_command(instance, deployment.as_ref(), version))
         {
             text += &format!(" To update the instances that are behind, run `{}`.", self.command(version));
         }
         text
     }
+}
+
+/// An instance that is only out of rotation for its version catches up by itself.
+fn needs_command(instance: &InstanceDocument, deployment: Option<&Deployment>, version: &str) -> bool {
+    let is_stuck = |it: &Deployment| matches!(it.stage, Stage::Running | Stage::Failed) && !it.runs(version);
+    instance.status() != Some(Failed) && deployment.is_some_and(is_stuck)
 }

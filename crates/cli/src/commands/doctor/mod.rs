@@ -100,7 +100,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
     if let Some(agent) = agent.as_ref().filter(|_| shows_health) {
         match services::request("Error retrieving the checks", health::problems(agent)).await {
-            Ok(items) => drains.extend(report::drains(&items).filter(|it| concerns(it, &address))),
+            Ok(items) => drains.extend(report::drains(&items, &listed).filter(|it| concerns(it, &address))),
             // A finding about the agent explains it better.
             Err(failure) if is_health_required && report.findings.is_empty() => return Err(failure),
             Err(failure) => info::warn(&format!("checks and services were not examined. {failure}")),
@@ -121,7 +121,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     if shows_health {
         let mut added = Vec::from_iter(report.unexplained(of_health).chain(drains));
         // Scripts get them by member, and whole services last.
-        sort_by_key(&mut added, |it| (it.node.is_empty(), it.node.clone(), it.service_id.clone(), it.check.is_some()));
+        sort_by_key(&mut added, |it| {
+            (it.node.is_empty(), it.node.clone(), it.service_id.clone(), it.check.is_some())
+        });
         report.findings.extend(added);
     }
 

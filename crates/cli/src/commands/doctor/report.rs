@@ -5,6 +5,7 @@ use serfdom_agent::command_line::VecMap;
 use serfdom_client::message::{DoctorResponse, Finding};
 use serfdom_client::remote::health::HealthItem;
 use serfdom_client::remote::problems::Problem;
+use serfdom_discovery::problems::deploys::DEPLOY_FAILED;
 use serfdom_discovery::problems::members::MEMBER_DOWN;
 use serfdom_discovery::problems::probes::Fault;
 use serfdom_discovery::problems::reported::JOIN_FAILING;
@@ -80,8 +81,16 @@ pub(in crate::commands) fn is_same(one: &Problem, other: &Problem) -> bool {
     (&one.code, &one.node) == (&other.code, &other.node)
 }
 
-pub(in crate::commands) fn drains(items: &[HealthItem]) -> impl Iterator<Item = Problem> {
-    items.iter().filter(|item| item.is_drain()).map(|item| Problem::of_item(item, ""))
+pub(in crate::commands) fn drains(items: &[HealthItem], listed: &[Problem]) -> impl Iterator<Item = Problem> {
+    let has_failed = |item: &HealthItem| {
+        listed
+            .iter()
+            .any(|it| it.code == DEPLOY_FAILED && it.node == item.node && it.service_id == item.service_id)
+    };
+    items
+        .iter()
+        .filter(move |item| item.is_drain() && !(item.is_held && has_failed(item)))
+        .map(|item| Problem::of_item(item, ""))
 }
 
 /// One line for each fault. Nodes with the same fault share a line, and so do those with the same check or drain.

@@ -22,7 +22,7 @@ pub(crate) const COMMAND: Command = Command {
     about: "Run an event handler across the cluster, and print each node's output until the timeout. Use \
         -service, -where, -node and -tag to narrow down the nodes. If you combine them, a node must match \
         them all.\n\
-        Add -results to see whether each handler succeeded, or -at-a-time for a rolling deploy. Serfdom \
+        Add -results to see whether each handler succeeded, or -at-a-time to go one batch at a time. Serfdom \
         agents then report the handler's exit code and the last 64 KiB of its output, even if it failed. \
         Other nodes count as failed if they do not respond within -timeout.",
     #[rustfmt::skip]
