@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::ops::Deref;
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -152,6 +153,28 @@ impl Instances {
             self.iter().zip(&self.0.seeds).max_by_key(|(_, seed)| xxh64(key.as_ref(), **seed))?;
         Some(owner)
     }
+
+    /// The instances that you select, for example by a tag, with picks and owners among those alone. If none of them is
+    /// [local](ServiceInstance::is_local), all count as local. Keep the result until the instances change, because
+    /// building it takes time in proportion to their number.
+    #[must_use]
+    pub fn filter(&self, mut is_selected: impl FnMut(&ServiceInstance) -> bool) -> Self {
+        let mut selected = Vec::from_iter(self.iter().filter(|instance| is_selected(instance)).cloned());
+        if !selected.iter().any(|instance| instance.is_local) {
+            selected.iter_mut().for_each(|instance| instance.is_local = true);
+        }
+        // A program that filters for each request must not always get the same pick.
+        balanced(selected, self.0.position.fetch_add(STRIDE, Relaxed))
+    }
+}
+
+impl<'a> IntoIterator for &'a Instances {
+    type Item = &'a ServiceInstance;
+    type IntoIter = slice::Iter<'a, ServiceInstance>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.iter()
+    }
 }
 
 impl Deref for Instances {
@@ -202,7 +225,7 @@ mod tests {
                 |instance: &ServiceInstance| if instance.is_local { f64::from(instance.weight) } else { 0.0 };
 
             let picks: Vec<_> = (0..2000).map(|_| all.pick().expect("some")).collect();
-            for instance in all.iter() {
+            for instance in &all {
                 let count = picks.iter().filter(|picked| picked.node == instance.node).count() as f64;
                 let wanted = 2000.0 * weight(instance) / all.iter().map(weight).sum::<f64>();
                 assert!(
@@ -214,9 +237,21 @@ mod tests {
     }
 
     #[test]
+    fn filter_for_each_request_spreads_its_picks_even_if_all_are_remote() {
+        let mut all = instances(4);
+        all[2..].iter_mut().for_each(|instance| instance.is_local = false);
+        let all = balanced(all, 0);
+
+        let picks =
+            (0..100).map(|_| all.filter(|it| it.node.as_str() >= "n2").pick().expect("some").node.clone());
+        assert!((45..=55).contains(&picks.filter(|node| node == "n2").count()));
+        assert_eq!(all.filter(|_| false).pick(), None);
+    }
+
+    #[test]
     fn only_the_keys_of_a_leaving_instance_change_owner() {
         let before = balanced(instances(10), 0);
-        for gone in before.iter() {
+        for gone in &before {
             let after = balanced(before.iter().filter(|it| *it != gone).cloned().collect(), 1);
             let keys = || (0..2000).map(|n| format!("key{n}"));
 

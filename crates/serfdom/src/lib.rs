@@ -117,7 +117,7 @@ pub mod trust;
 pub use condition::{Condition, Transition, TransitionObserver};
 pub use config::{Config, DEFAULT_PORT, JoinConfig, MembershipConfig};
 pub use driver::diagnostics::DriverStats;
-pub use driver::requests::Closed;
+pub use driver::requests::{CloseReason, Closed};
 pub use identity::{ConversionError, Identity, NodeAddress};
 #[doc(hidden)]
 pub use node::auto_join::{progress::JoinProgress, retry::RetryJoin, sources::SeedSource};

@@ -302,7 +302,7 @@ pub(super) fn without_texts(key: &str, record: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Whether a key of the member state is one of the agent. A program that embeds the agent may set others.
-pub(super) fn is_record(key: &str) -> bool {
+pub fn is_record(key: &str) -> bool {
     key.starts_with(SERVICE_PREFIX) || key == CHECKS_KEY || key == DRAIN_KEY
 }
 

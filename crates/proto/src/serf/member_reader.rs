@@ -9,6 +9,10 @@ use super::trust::Role;
 use crate::swim::Name;
 use crate::vec_map::VecSet;
 
+/// An embedded node puts its [run ID](Member::run_id) under this key into each part that has services. The news of its
+/// next run travels faster than its new state, and must not bring those services back.
+pub const RUN_KEY: &str = "serfdom:run";
+
 /// A member as service discovery may use it.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -17,7 +21,7 @@ pub struct AdmittedMember {
     pub member: Option<Member>,
     /// Whether it appears as it was before it failed, because the node itself may be cut off.
     pub is_silent: bool,
-    /// See [`Node::last_member_state`].
+    /// See [`Node::last_member_state`]. It lacks the parts of [another run](RUN_KEY).
     pub state: MemberState,
     /// Its role, if the node enforces roles.
     pub role: Option<Role>,
@@ -82,7 +86,10 @@ impl MemberReader {
             self.known.remove(name);
         }
 
-        let state = node.last_member_state(name.as_bytes());
+        let mut state = node.last_member_state(name.as_bytes());
+        if let Some(run) = member.as_ref().and_then(Member::run_id) {
+            state = state.without_parts(|part| part.get(RUN_KEY).is_some_and(|id| id != run.to_be_bytes()));
+        }
         AdmittedMember { member, is_silent, state, role: role.flatten() }
     }
 }

@@ -9,6 +9,7 @@ use core::ops::Range;
 use aes_gcm::aead::{KeyInit, consts::U12};
 use aes_gcm::aes::Aes192;
 use aes_gcm::{AeadInOut, Aes128Gcm, Aes256Gcm, AesGcm, Tag};
+use base64ct::{Base64, Encoding};
 use zeroize::Zeroizing;
 
 use crate::prelude::*;
@@ -35,6 +36,7 @@ pub const OVERHEAD: usize = HEADER_BYTES + TAG_BYTES;
 /// assert_eq!(format!("{key:?}"), "Key(32 bytes)");
 ///
 /// assert_eq!(Key::new(b"too short"), Err(InvalidKeyLength));
+/// assert_eq!("MDEyMzQ1Njc4OWFiY2RlZg==\n".parse(), Ok(Key::new(b"0123456789abcdef")?));
 /// # Ok::<(), InvalidKeyLength>(())
 /// ```
 #[derive(Clone, derive_more::Debug)]
@@ -56,6 +58,23 @@ enum Cipher {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("key size must be 16, 24 or 32 bytes")]
 pub struct InvalidKeyLength;
+
+/// The text is not a key in base64.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a key must be 16, 24 or 32 bytes in base64, as `serf keygen` prints it")]
+#[non_exhaustive]
+pub struct ParseKeyError;
+
+/// Reads the output of `serf keygen`, with or without its line break.
+impl core::str::FromStr for Key {
+    type Err = ParseKeyError;
+
+    fn from_str(text: &str) -> Result<Self, ParseKeyError> {
+        let mut buffer = Zeroizing::new([0; 32]);
+        let bytes = Base64::decode(text.trim(), &mut *buffer).map_err(|_| ParseKeyError)?;
+        Self::new(bytes).map_err(|_| ParseKeyError)
+    }
+}
 
 impl AsRef<[u8]> for Key {
     fn as_ref(&self) -> &[u8] {

@@ -24,7 +24,7 @@ use crate::driver::alarm::Alarm;
 use crate::driver::datagrams::{DatagramSocket, Received};
 use crate::driver::diagnostics::Diagnostics;
 use crate::driver::handler::{Effect, EventHandler, Subscription};
-use crate::driver::requests::{Caller, Request, RequestQueue};
+use crate::driver::requests::{Caller, CloseReason, Request, RequestQueue};
 use crate::driver::shared::SharedMachine;
 use crate::driver::stream_task::Report;
 use crate::driver::streams::Streams;
@@ -356,7 +356,10 @@ impl<H: EventHandler> EventLoop<H> {
                     let _ = caller.send(result);
                 }
             }
-            Effect::Stop => self.must_stop = true,
+            Effect::Stop => {
+                self.machine.set_close_reason(CloseReason::NameLost);
+                self.must_stop = true;
+            }
         }
     }
 }

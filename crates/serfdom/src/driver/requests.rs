@@ -14,6 +14,21 @@ use crate::driver::handler::{CommandResult, EventHandler};
 #[error("the node was shut down")]
 pub struct Closed;
 
+/// Why a node has stopped. Returned by [`Serf::close_reason`](crate::Serf::close_reason).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum CloseReason {
+    /// The program has shut down the node, or its runtime.
+    #[error("the program has shut down the node")]
+    Shutdown,
+    /// The cluster knows another node by this name; see [`Event::NameLost`](crate::Event::NameLost).
+    #[error("another member has the name of this node; give each node a name of its own")]
+    NameLost,
+    /// The node's task has panicked, usually in one of your [callbacks](crate::Serf#callbacks).
+    #[error("the node has panicked, probably in a callback; the panic's message is on standard error")]
+    Panicked,
+}
+
 type Command<H> = <<H as EventHandler>::Machine as Machine>::Command;
 
 type Action<H> = Box<dyn FnOnce(&mut H, &mut <H as EventHandler>::Machine) + Send>;

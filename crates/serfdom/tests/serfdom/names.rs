@@ -42,6 +42,11 @@ fn later_node_loses_name_conflict_and_shuts_down() {
         })
         .await;
         assert_eq!(second.state(), NodeState::Shutdown);
+        second.closed().await;
+        assert_eq!(
+            [first.close_reason(), second.close_reason()],
+            [None, Some(serfdom::CloseReason::NameLost)]
+        );
         let Some(Event::NameLost { ours: 0, all: 1 }) = last(events).await else { panic!("another end") };
         assert_eq!(first.state(), NodeState::Alive);
         assert_eq!(a.member("dup").unwrap().addr, *first.advertise_addr());

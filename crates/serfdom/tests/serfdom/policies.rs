@@ -193,3 +193,22 @@ fn all_policies_can_be_combined() {
         becomes(&a, "b", Some(Status::Alive)).await;
     });
 }
+
+#[test]
+fn stopped_node_tells_a_panic_in_a_policy_from_a_shutdown() {
+    on_both(async || {
+        let merge = |members: &[Member]| {
+            assert!(members.is_empty(), "this policy panics");
+            nobody_banned(members)
+        };
+        let policies = Policies { merge: Some(Arc::new(merge)), ..Policies::default() };
+        let (faulty, _) = Serf::start(with("faulty", "127.0.0.1:0", policies)).await.unwrap();
+        let other = start("other", "127.0.0.2:0").await;
+
+        within(faulty.join([addr(&other)])).await.unwrap_err();
+        within(faulty.closed()).await;
+        other.shutdown().await;
+        let reasons = [faulty.close_reason(), other.close_reason()];
+        assert_eq!(reasons, [Some(serfdom::CloseReason::Panicked), Some(serfdom::CloseReason::Shutdown)]);
+    });
+}

@@ -163,3 +163,86 @@ async fn single_replica_whose_seed_is_itself_finds_its_own_service_in_the_end() 
     api.fail("down").await.unwrap();
     until(|| watch.latest().is_none()).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn restarted_program_is_not_in_rotation_before_it_announces() {
+    let network = Memory::seeded(1);
+    let [client, _other, mut server] = cluster(&network).await;
+    network.set_delay(Duration::from_millis(20));
+    let mut watch = client.services().watch("api");
+
+    for (port, leaves) in [(8081, true), (8082, false), (8083, true)] {
+        let announcement = server.services().announce(Service::new("api", port)).await.unwrap();
+        let mut instances = within(watch.next()).await.unwrap();
+        if instances.is_empty() {
+            instances = within(watch.next()).await.unwrap();
+        }
+        assert_eq!(instances[0].port, port);
+
+        if leaves {
+            server.leave().await.unwrap();
+            server.shutdown().await;
+        } else {
+            network.kill(address(3));
+        }
+        drop(announcement);
+        assert!(within(watch.next()).await.unwrap().is_empty());
+
+        let (again, joins) = (config(&network, 3), vec!["10.0.0.1".to_owned()]);
+        let starting = tokio::spawn(start(changed(again, |config| config.join.start = joins)));
+        timeout(Duration::from_secs(5), watch.next()).await.expect_err("nothing is announced");
+        server = starting.await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn update_never_shows_a_gap_or_ends_a_failure() {
+    let [server, client] = cluster(&Memory::new()).await;
+    let (own, mut watch) = (server.services().watch("api"), client.services().watch("api"));
+    let announcement = server.services().announce(api().failing("warming up")).await.unwrap();
+    announcement.update(Service::new("api", 1)).await.unwrap();
+    assert!(within(watch.next()).await.unwrap().is_empty());
+    timeout(LIMIT, watch.next()).await.expect_err("it still fails");
+
+    announcement.pass().await.unwrap();
+    assert_eq!(within(watch.next()).await.unwrap()[0].port, 1);
+    announcement.update(Service::new("api", 2).with_tag("v2")).await.unwrap();
+    let updated = within(watch.next()).await.unwrap().filter(|instance| instance.tags == ["v2"]);
+    assert_eq!(updated.pick().map(|instance| instance.port), Some(2));
+    assert!(updated[0].node == *server.name());
+
+    for rejected in [api().with_id("other"), api().with_meta("k", "v".repeat(100_000)).failing("too large")] {
+        announcement.update(rejected).await.unwrap_err();
+        assert_eq!(own.latest().unwrap()[0].port, 2);
+    }
+    announcement.withdraw().await.unwrap();
+    assert!(own.latest().unwrap().is_empty() && server.member_states().local().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn watch_ends_when_its_node_has_left() {
+    let [server, client] = cluster(&Memory::new()).await;
+    let _api = server.services().announce(api()).await.unwrap();
+    let mut watch = client.services().watch("api");
+    shows(&watch, &["n1"]).await;
+
+    client.leave().await.unwrap();
+    assert_eq!(watch.instances().await.unwrap_err(), Closed);
+    within(async { while watch.next().await.is_some() {} }).await;
+    assert_eq!(watch.latest().unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn watch_shows_the_result_of_a_join_or_an_announcement_on_several_threads() {
+    for _ in 0..20 {
+        let network = Memory::new();
+        let (server, client) = (start(config(&network, 1)).await, start(config(&network, 2)).await);
+        let _api = server.services().announce(api()).await.unwrap();
+        let watch = client.services().watch("api");
+
+        client.join(["10.0.0.1"]).await.unwrap();
+        assert_eq!(within(watch.instances()).await.unwrap().len(), 1);
+        let _own = client.services().announce(api()).await.unwrap();
+        assert_eq!(watch.instances().await.unwrap().len(), 2);
+    }
+}

@@ -121,7 +121,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     if shows_health {
         let mut added = Vec::from_iter(report.unexplained(of_health).chain(drains));
         // Scripts get them by member, and whole services last.
-        sort_by_key(&mut added, |it| (it.node.is_empty(), it.node.clone(), it.service_id.clone(), it.check.is_some()));
+        sort_by_key(&mut added, |it| {
+            (it.node.is_empty(), it.node.clone(), it.service_id.clone(), it.check.is_some())
+        });
         report.findings.extend(added);
     }
 

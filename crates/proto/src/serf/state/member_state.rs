@@ -85,6 +85,15 @@ impl MemberState {
         Self { parts, ..self }
     }
 
+    pub(crate) fn without_parts(self, is_removed: impl Fn(&Self) -> bool) -> Self {
+        if !self.further_parts().any(|(_, part)| is_removed(part)) {
+            return self;
+        }
+        let kept = self.further_parts().filter(|(_, part)| !is_removed(part));
+        let kept = Vec::from_iter(kept.map(|(number, part)| (number, part.clone())));
+        self.with_parts((!kept.is_empty()).then(|| Arc::new(kept)))
+    }
+
     pub(crate) fn to_shared(&self) -> Arc<[u8]> {
         self.encoded.clone()
     }

@@ -42,6 +42,7 @@ use crate::clock::Dates;
 use crate::condition::Condition;
 use crate::config::Config;
 use crate::driver::Driver;
+use crate::driver::requests::CloseReason;
 use crate::driver::requests::{Closed, new_command_id};
 use crate::identity::{Identity, NodeAddress, convert_name};
 use crate::node::address_cache::AddressCache;
@@ -222,7 +223,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Dropping the future cancels a join that has not begun. Contacts that have begun continue, but hold up no later join.
     pub async fn join(&self, addresses: impl IntoIterator<Item: AsRef<str>>) -> Result<Joined<A>, Error> {
         let targets = self.inner.endpoint.resolve(addresses).await;
-        self.joiner(OldEvents::Ignore).join(targets).await
+        let joined = self.joiner(OldEvents::Ignore).join(targets).await;
+        self.flush_watches().await;
+        joined
     }
 
     /// Like [`Serf::join`], but also delivers user events from before the join, as far as peers still have
@@ -238,7 +241,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
         addresses: impl IntoIterator<Item: AsRef<str>>,
     ) -> Result<Joined<A>, Error> {
         let targets = self.inner.endpoint.resolve(addresses).await;
-        self.joiner(OldEvents::Replay).join(targets).await
+        let joined = self.joiner(OldEvents::Replay).join(targets).await;
+        self.flush_watches().await;
+        joined
     }
 
     /// The joins of [`Config::join`] for the agent, which reloads its addresses and has its own log lines.
@@ -269,6 +274,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Once polled, the call takes effect even if you drop the future.
     pub async fn leave(&self) -> Result<(), Error> {
         self.execute(|id| Command::Leave { id }).await?;
+        self.flush_watches().await;
         Ok(())
     }
 
@@ -352,6 +358,21 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Dropping the future only ends the wait.
     pub async fn closed(&self) {
         self.inner.driver.closed().await;
+    }
+
+    /// Why the node has stopped, or `None` while it runs. Calls only say [`Closed`](crate::Closed), so log this after [`Serf::closed`].
+    pub fn close_reason(&self) -> Option<CloseReason> {
+        self.inner.driver.is_closed().then(|| self.inner.driver.machine().close_reason())
+    }
+
+    /// Waits until the watches of services show what this node has done so far.
+    #[cfg_attr(
+        not(feature = "services"),
+        expect(clippy::unused_async, reason = "only services have watches")
+    )]
+    async fn flush_watches(&self) {
+        #[cfg(feature = "services")]
+        self.inner.discovery.flush().await;
     }
 
     /// All known members with any status, sorted by name. The list is shared, and only rebuilt after a

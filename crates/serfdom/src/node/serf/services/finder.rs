@@ -9,7 +9,8 @@ use serfdom_discovery::node::Node;
 use serfdom_discovery::outages::Outage;
 use serfdom_discovery::service::announcement::AnnouncedState;
 use serfdom_discovery::view::View;
-use tokio::sync::mpsc;
+use serfdom_proto::serf::NodeState;
+use tokio::sync::{mpsc, oneshot};
 
 use super::watch::{ServiceWatch, WatchWriter};
 use crate::condition::Condition;
@@ -22,7 +23,13 @@ const STEP: usize = 64;
 /// How often an incomplete view is read. It can become complete at a deadline, without a change.
 const INCOMPLETE_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) struct Finder(mpsc::UnboundedSender<Watched>);
+pub(super) struct Finder(mpsc::UnboundedSender<Request>);
+
+enum Request {
+    Watch(Watched),
+    /// It is dropped when the watches have all changes so far.
+    Flush(oneshot::Sender<()>),
+}
 
 struct Watched {
     name: String,
@@ -35,8 +42,8 @@ impl Finder {
         let mut view = View::new(serf.name().to_string());
         view.set_locality(locality);
 
-        let (sender, added) = mpsc::unbounded_channel();
-        serf.spawn(follow(serf.clone(), view, added));
+        let (sender, requests) = mpsc::unbounded_channel();
+        serf.spawn(follow(serf.clone(), view, requests));
         Self(sender)
     }
 
@@ -44,18 +51,30 @@ impl Finder {
         let writer = WatchWriter::default();
         let watch = writer.watch();
         // After the node has stopped, this ends the watch.
-        let _ = self.0.send(Watched { name, writer, is_new: true });
+        let _ = self.0.send(Request::Watch(Watched { name, writer, is_new: true }));
         watch
+    }
+
+    pub(super) async fn flush(&self) {
+        let (sender, flushed) = oneshot::channel();
+        let _ = self.0.send(Request::Flush(sender));
+        let _ = flushed.await;
     }
 }
 
-async fn follow(serf: Serf, mut view: View, mut added: mpsc::UnboundedReceiver<Watched>) {
+async fn follow(serf: Serf, mut view: View, mut requests: mpsc::UnboundedReceiver<Request>) {
     let (updates, clock) = (serf.member_updates(), serf.clock());
     let mut watches: Vec<Watched> = Vec::new();
     let mut older = view.catalog();
+    let mut flush = None;
 
     loop {
         let next_change = updates.next_change();
+        // Peers stop telling a node that has left, so its view would go stale.
+        if serf.state() == NodeState::Left {
+            return;
+        }
+
         // The phase is read first, so that it never promises more than the members have.
         view.set_knowledge(serf.knowledge());
         let changed = updates.take(STEP);
@@ -75,10 +94,14 @@ async fn follow(serf: Serf, mut view: View, mut added: mpsc::UnboundedReceiver<W
             *is_new = false;
         }
         older = catalog;
+        drop(flush.take());
 
         tokio::select! {
             biased;
-            Some(watched) = added.recv() => watches.push(watched),
+            Some(request) = requests.recv() => match request {
+                Request::Watch(watched) => watches.push(watched),
+                Request::Flush(sender) => flush = Some(sender),
+            },
             change = next_change => if change.is_err() { return },
             () = sleep(clock.runtime(), INCOMPLETE_INTERVAL), if !older.knowledge().services.is_whole() => {}
         }

@@ -8,7 +8,9 @@ pub(crate) mod watch;
 
 use std::sync::{Arc, OnceLock};
 
+use serfdom_discovery::definition::Definition;
 use serfdom_discovery::locality::Locality;
+use serfdom_discovery::service::{InvalidService, Service as Record, Strictness};
 
 use self::announcement::Announcement;
 use self::finder::Finder;
@@ -42,7 +44,8 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 }
 
 impl Services {
-    /// Announces a healthy service until you drop the result. Call it when your server accepts connections.
+    /// Announces a service until you drop the result. Call it when your server accepts connections, or
+    /// [begin as failing](Service::failing). When it returns, the watches of this node have the service.
     ///
     /// # Errors
     /// The service is invalid, does not fit, or is beyond the node's role; its ID is taken; or the node has left.
@@ -54,16 +57,31 @@ impl Services {
             return Err(ServiceError::Agent);
         }
 
+        let failure = service.failure.clone();
+        Announcement::begin(self.serf.clone(), self.registry().clone(), self.define(service).await?, failure)
+            .await
+    }
+
+    #[cfg_attr(not(feature = "trust"), expect(clippy::unused_async, reason = "only the role takes a wait"))]
+    async fn define(&self, service: Service) -> Result<Definition, ServiceError> {
         let definition = service.define()?;
         #[cfg(feature = "trust")]
         self.check_role(&definition.service.name).await?;
-        Announcement::begin(self.serf.clone(), self.registry().clone(), definition).await
+        Ok(definition)
     }
 
     /// Follows the instances of the service with this name, in any case, whether agents or programs announce them.
+    ///
+    /// Pass the plain name, such as `api`, and select by tags with [`Instances::filter`](crate::services::Instances::filter).
+    /// Any other name gets a warning in the log, because only Consul's clients can register one.
     pub fn watch(&self, name: impl Into<String>) -> ServiceWatch {
+        let name = name.into();
+        if let Err(error @ InvalidService::Name(_)) = Record::new(&name, 1).validate(Strictness::Strict) {
+            log::warn!(target: "serf", "this watch will probably stay empty: {error}");
+        }
+
         let Discovery { finder, locality, .. } = &*self.serf.inner.discovery;
-        finder.get_or_init(|| Finder::start(self.serf.clone(), locality.clone())).watch(name.into())
+        finder.get_or_init(|| Finder::start(self.serf.clone(), locality.clone())).watch(name)
     }
 
     pub(super) fn registry(&self) -> &Arc<Registry> {
@@ -98,6 +116,13 @@ impl Discovery {
             minimum: config.local_minimum.max(1),
         };
         Self { locality: Arc::new(locality), registry: OnceLock::new(), finder: OnceLock::new() }
+    }
+
+    /// Waits until the watches have all changes that the node has made so far.
+    pub(super) async fn flush(&self) {
+        if let Some(finder) = self.finder.get() {
+            finder.flush().await;
+        }
     }
 
     /// Whether an operator's drain of the node is in effect.

@@ -1,6 +1,6 @@
 //! Runs `Local` for an embedded node, which has neither files for its services nor checks that make attempts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::Arc;
 
@@ -8,10 +8,13 @@ use serfdom_discovery::check::service::Origin;
 use serfdom_discovery::definition::{AddedCheck, Definition, Formats, InvalidDefinition, Json, Source};
 use serfdom_discovery::health::DRAINED_TAG;
 use serfdom_discovery::local::actions::{Action, Write, WriteError};
+use serfdom_discovery::local::replies::ServiceResult;
 use serfdom_discovery::local::state::{Local, LocalConfig, Restored};
 use serfdom_discovery::local::stored::{Stored, StoredService};
 use serfdom_discovery::local::tags::LocalTags;
-use serfdom_discovery::service::announcement::{Records, part_of};
+use serfdom_discovery::service::announcement::{Records, is_record, part_of};
+use serfdom_proto::serf::member_reader::RUN_KEY;
+use serfdom_proto::serf::state::MemberState;
 use serfdom_proto::serf::{NodeState, Tags};
 use serfdom_proto::swim::Instant;
 use tokio::sync::{Notify, oneshot};
@@ -70,14 +73,14 @@ impl Registry {
     }
 
     /// Keeps an operator's drain and weight, in case the program announces the ID again.
-    pub(super) fn withdraw(&self, id: &str) {
+    pub(super) fn withdraw(&self, id: &str) -> oneshot::Receiver<ServiceResult> {
         self.change(|local, now| {
             let state = local.services().stored(id);
             if state.is_drained || state.weight.is_some() {
                 self.overrides.lock().insert(id.to_owned(), state);
             }
-            drop(local.deregister(id, None, now));
-        });
+            local.deregister(id, None, now)
+        })
     }
 
     pub(super) fn restore_overrides(&self, local: &mut Local, id: &str, now: Instant) {
@@ -153,6 +156,20 @@ async fn announce(serf: &Serf, records: Records) -> Result<(), Error> {
     let mut changes: Vec<_> = records.into_iter().map(|(key, record)| (part_of(&key), key, record)).collect();
     changes
         .retain(|(part, key, record)| state.part(*part).and_then(|part| part.get(key)) != record.as_deref());
+
+    let run = serf.local_member().and_then(|own| own.run_id());
+    let changed_parts: BTreeSet<u8> = changes.iter().map(|(part, ..)| *part).collect();
+    for part in changed_parts {
+        let is_changed = |key: &str| changes.iter().any(|(_, changed, _)| changed == key);
+        let mut keys = state.part(part).into_iter().flat_map(MemberState::iter).map(|(key, _)| key);
+        let has_records = keys.any(|key| is_record(key) && !is_changed(key))
+            || changes.iter().any(|(other, _, record)| *other == part && record.is_some());
+        changes.push((
+            part,
+            RUN_KEY.to_owned(),
+            run.filter(|_| has_records).map(|run| run.to_be_bytes().to_vec()),
+        ));
+    }
 
     if changes.is_empty() { Ok(()) } else { serf.member_states().update_parts(changes).await }
 }

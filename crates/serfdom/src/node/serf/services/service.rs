@@ -25,6 +25,7 @@ pub struct Service {
     record: service::Service,
     tags: Vec<String>,
     meta: BTreeMap<String, String>,
+    pub(super) failure: Option<String>,
 }
 
 /// Why a service or its health was not announced.
@@ -54,7 +55,12 @@ pub enum ServiceError {
 impl Service {
     /// A service at this port of the node's advertised address. The name must be one DNS label, such as `api`.
     pub fn new(name: impl AsRef<str>, port: u16) -> Self {
-        Self { record: service::Service::new(name.as_ref(), port), tags: Vec::new(), meta: BTreeMap::new() }
+        Self {
+            record: service::Service::new(name.as_ref(), port),
+            tags: Vec::new(),
+            meta: BTreeMap::new(),
+            failure: None,
+        }
     }
 
     /// Sets the ID, which tells several instances on one node apart. By default, it is the name.
@@ -87,8 +93,15 @@ impl Service {
         self
     }
 
+    /// Announces the service out of rotation, as [`Announcement::fail`](super::Announcement::fail) leaves it. Operators
+    /// see the reason, such as `warming up`.
+    pub fn failing(mut self, reason: impl Into<String>) -> Self {
+        self.failure = Some(reason.into());
+        self
+    }
+
     pub(super) fn define(self) -> Result<Definition, ServiceError> {
-        let Self { mut record, tags, meta } = self;
+        let Self { mut record, tags, meta, .. } = self;
         record.tags = tags.into_iter().map(Into::into).collect();
         record.meta = meta.into();
         record.validate(Strictness::Strict).map_err(|error| ServiceError::Invalid(error.to_string()))?;

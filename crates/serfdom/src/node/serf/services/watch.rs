@@ -14,7 +14,7 @@ use crate::signal::{Changes, Signal};
 
 /// Follows the instances of a service that are in rotation: those that DNS returns.
 ///
-/// It stays up to date whether you read it or not. Call [`Self::instances`] before each request, or use it as a [`Stream`] to
+/// It stays up to date whether you read it or not, and ends when the node has left. Call [`Self::instances`] before each request, or use it as a [`Stream`] to
 /// feed a connection pool. A clone is cheap, and its stream begins with the current instances again.
 #[derive(derive_more::Debug)]
 #[debug("ServiceWatch")]
@@ -39,7 +39,7 @@ impl ServiceWatch {
     /// the node knows, which can last while none of its seeds answers. This method is cancel safe.
     ///
     /// # Errors
-    /// The node has shut down, or the client has lost its agent. [`Self::latest`] still has the last instances.
+    /// The node has left or shut down, or the client has lost its agent. [`Self::latest`] still has the last instances.
     pub async fn instances(&self) -> Result<Instances, Closed> {
         let mut changes = self.changes.subscribe();
         while !changes.has_ended() {
