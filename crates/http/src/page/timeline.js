@@ -66,12 +66,8 @@ const described = new WeakMap();
 
 /** @param {HistoryEntry} entry @returns {Change} */
 function describe(entry) {
-  const describeKind = entry.change === "deploy"
-    ? describeDeploy
-    : ACTIONS.has(entry.change)
-    ? describeAction
-    : describeState;
-  const result = describeKind(entry);
+  const describeOther = ACTIONS.has(entry.change) ? describeAction : describeState;
+  const result = entry.change === "deploy" ? describeDeploy(entry) : describeOther(entry);
   described.set(entry, result);
   return result;
 }
