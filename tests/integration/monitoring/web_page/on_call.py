@@ -88,7 +88,7 @@ def dead_member_has_a_next_step_and_is_removed(page: Page) -> None:
     assert "Remove" not in page.texts("button")
 
     member.stop()
-    page.shows("[data-problem=member-down]", "It is down", "since ", "serf force-leave web-1")
+    page.shows("[data-problem=member-down]", "It has failed", "since ", "serf force-leave web-1")
     until("the unknown check", lambda: page.count(".check [aria-label=unknown]"), 1)
     page.go("")
     assert page.count("[data-problem=member-down]") == 1 and not page.texts(".problems")

@@ -108,7 +108,7 @@ def list_follows_the_members_and_search_is_in_the_url(page):
 
     page.go("")
     page.shows("h1 [role=status]", "2 members are not healthy")
-    page.shows("[data-problem=member-down]", "worker-1", "It is down")
+    page.shows("[data-problem=member-down]", "worker-1", "It has failed")
     for change in "worker-1 failed", "web-1 drained", "web-2 failing: check http":
         page.shows(".timeline li", change)
     page.go("members?state=unhealthy")  # A link of version 0.1.0.
