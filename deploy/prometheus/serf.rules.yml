@@ -47,6 +47,28 @@ groups:
           summary: The service {{ $labels.service }} has only {{ $value }} of its instances available.
           description: Run `serf checks -cluster` for the reasons, and `serf history` for instances that have left.
 
+      # A service without any instance has no count, so it gets a 0.
+      - alert: SerfServiceBelowMinimum
+        expr: >-
+          min by (job, service) (
+            label_replace(serf_service_available_instances or 0 * serf_service_minimum_instances, "service", "$1", "exported_service", "(.+)")
+          )
+          < max by (job, service) (label_replace(serf_service_minimum_instances, "service", "$1", "exported_service", "(.+)"))
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The service {{ $labels.service }} is below its minimum, with {{ $value }} of its instances available.
+          description: Run `serf services {{ $labels.service }}` to see which are out, and `serf history` for those that have left.
+
+      - alert: SerfDeployFailed
+        expr: >-
+          max by (job, service, member) (label_replace(serf_problem{code="deploy-failed"}, "service", "$1", "exported_service", "(.+)"))
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: A deploy of {{ $labels.service }} has failed on {{ $labels.member }}, where the service stays out of rotation.
+          description: Run `serf status` for the reason. Then deploy again, or run `serf deploy -rollback {{ $labels.service }}`.
+
       - alert: SerfServiceCheckFailing
         expr: serf_service_check_failing == 1
         for: 5m

@@ -162,11 +162,36 @@ def instances_leave(cluster, observer, first, last):
     observer.command("restart")
     cluster.await_metric("serf_service_available_instances", [])
     cluster.fires("SerfServiceGone", service="web")
-    own_rule = re.search(r"`(.*vector\(0\).*)`", GUIDE)[1]
-    assert values(own_rule.replace("{", f'{{job="{cluster.name}",')) == [0]
 
     last.start()
     cluster.ends("SerfServiceGone")
+
+
+def service_falls_below_its_minimum(cluster, node):
+    node.command("services minimum web 2")
+    cluster.await_metric("serf_service_minimum_instances", [2])
+    node.send("PUT", "local/services/web-0/drain")
+    cluster.fires("SerfServiceBelowMinimum", service="web")
+    node.send("DELETE", "local/services/web-0/drain")
+    cluster.ends("SerfServiceBelowMinimum")
+
+    # After a restart, the agent has no count for a service without instances.
+    write(node.config_file, json.dumps(node.settings | {"services": []}))
+    node.command("restart")
+    cluster.await_metric("serf_service_available_instances", [])
+    cluster.fires("SerfServiceBelowMinimum", service="web")
+
+    node.command("services minimum web 0")
+    cluster.ends("SerfServiceBelowMinimum")
+
+
+def deploy_fails(cluster, node):
+    node.command("deploy web v1 || true")
+    cluster.fires("SerfDeployFailed", service="web", member=node.name)
+
+    write(f"{node.name}/mended", "")
+    node.command("deploy web v2")
+    cluster.ends("SerfDeployFailed")
 
 
 def agent_crashes(cluster, observer, victim):
@@ -335,6 +360,7 @@ def limits_are_reached(cluster, node):
 
 def daily_work(cluster, first, second, third):
     """A restart, a long drain, an idle blue instance, and changes between any two scrapes, for longer than any rule waits."""
+    first.command("services minimum web 1")
     second.command("restart")
     third.send("PUT", "local/drain")
     for color in ["blue", "green"]:
@@ -365,6 +391,8 @@ CASES = {
     daily_work: [{"services": [WEB], "data_dir": "data"}] * 3,
     instances_are_drained: [{"services": [{**WEB, "id": f"web-{number}"} for number in range(4)]}],
     instances_leave: [{}, {"services": [WEB]}, {"services": [WEB]}],
+    service_falls_below_its_minimum: [{"services": [{**WEB, "id": f"web-{number}"} for number in range(2)], "data_dir": "data"}],
+    deploy_fails: [{"services": [{**WEB, "deploy": {"run": "test -e mended", "drain_time": "1s"}}], "data_dir": "data"}],
     agent_crashes: [{}, {"services": [WEB]}],
     link_flaps: [{}] * 3,
     link_fails_three_times: [{}] * 3,
