@@ -20,7 +20,7 @@ from harness import get, isolate, run, start, until, write
 GUIDES = Path(__file__).resolve().parents[2] / "docs/guides"
 REQUIRED = "ansible caddy curl dig dnsmasq haproxy hey ip memcached nginx nutcracker pgrep prometheus unbound".split()
 # The configuration files of the agents.
-WEB_SERVER = "web cache deploy flags"
+WEB_SERVER = "web cache flags"
 LOAD_BALANCER = "haproxy.cfg nginx.conf dnsmasq.hosts nutcracker.yml hosts http failover"
 WEB_SETTINGS = {"tags": {"role": "web"}, "services": [
     {"name": "web", "port": 8080, "checks": [{"http": "http://127.0.0.1:8080/", "every": "1s"}]},
@@ -66,10 +66,10 @@ def paste(path, old="", new=""):
 
 def paste_deploy(pause):
     """The files of a web server, whose application is my-app on port 8080."""
-    write("/etc/serf/web.json", json.dumps(WEB_SETTINGS))
-    paste("/etc/serf/deploy.json")
-    script = block("/etc/serf/deploy.sh").replace("nginx", "my-app").replace("127.0.0.1/", "127.0.0.1:8080/")
-    write("/etc/serf/deploy.sh", script.replace("sleep 10", f"sleep {pause}"))
+    deploy = json.loads(block("/etc/serf/web.json", "deploys"))["services"][0]["deploy"] | {"drain_time": f"{pause}s"}
+    web, api = WEB_SETTINGS["services"]
+    write("/etc/serf/web.json", json.dumps(WEB_SETTINGS | {"services": [web | {"deploy": deploy}, api]}))
+    paste("/etc/serf/deploy.sh", "nginx", "my-app")
 
 
 def paste_template(name, **changes):
@@ -339,8 +339,8 @@ def scenario():
     drain_under_load("nginx", 8001, three)
     stop_apis_under_load(one, two, three)
 
-    output = run(as_printed("serf query -service=web -at-a-time=1 -stop-on-failure deploy v17"))
-    assert output.count("running v17") == 3, output
+    output = run(as_printed("serf deploy web v17"))
+    assert "3 ok, 0 failed, 0 skipped" in output, output
     one.serf("tags -set db=primary -set 'db_name={{ 6 * 7 }}; $(false)'")
     until("database.j2", lambda: run('eval "$(serf render /etc/serf/database.j2)"; echo "$DATABASE_NAME"'),
           "{{ 6 * 7 }}; $(false)\n")

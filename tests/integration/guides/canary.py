@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Runs the steps of docs/guides/canary.md, and counts the requests behind each proxy of the load balancer guide."""
 
+import json
 import os
 import re
 import shutil
@@ -111,6 +112,20 @@ def canary_beside_four_servers() -> None:
     measure("HAProxy with DNS")
 
 
+def reset_leaves_the_rejected_version_out():
+    run("serf services weight web blue=9 green=0")
+    until("the weights", weights_by_tag, {("blue", 9), ("green", 0)})
+
+    [command] = re.findall(r"^serf services weight -cluster .*", CANARY, re.MULTILINE)
+    run(command)
+    until("the reset", weights_by_tag, {("blue", 1), ("green", 0)})
+    print(f"ok: {command}")
+
+
+def weights_by_tag():
+    return {(instance["tags"][0], instance["weight"]) for instance in json.loads(run("serf services -format=json web"))}
+
+
 def test(serf):
     run("for d in /run /var/log/nginx /var/lib/nginx; do mount -t tmpfs -o mode=755 none $d; done")
     os.symlink(serf, "serf")
@@ -140,6 +155,7 @@ def test(serf):
         print(f"ok: {weights}: percent of green: {shares}")
 
     canary_beside_four_servers()
+    reset_leaves_the_rejected_version_out()
 
 
 if __name__ == "__main__":

@@ -14,12 +14,11 @@ from pathlib import Path
 from harness import HASHICORP, get, isolate, run, start, until, write
 from run import as_printed, behind_proxy, no_request_lost, paste, paste_deploy
 
-DEPLOY = "serf query -service=web -at-a-time=1 -stop-on-failure deploy v17"
-AGENT = "serf agent -config-dir=/etc/serf -encrypt-file=/etc/serf/key -retry-join=10.0.0.100"
+AGENT = "serf agent -config-dir=/etc/serf -data-dir=/var/lib/serf -encrypt-file=/etc/serf/key -retry-join=10.0.0.100"
 
 # Stands in for systemd. As with a simple unit, it returns before the new process accepts connections.
 SYSTEMCTL = """#!/bin/sh
-server=/run/$SERF_SELF_NAME
+server=/run/$MACHINE
 if [ -e $server.full ]; then
     echo "my-app: no space left on device" >&2
     date +%s.%N > $server.failed
@@ -34,54 +33,95 @@ while kill $pid 2>/dev/null; do sleep 0.02; done
 def start_server(number):
     """A network namespace with an agent and a web server. Its address is 10.0.0.NUMBER."""
     name = f"web-{number}"
-    inside = f"ip netns exec {name}"
     run(f"ip netns add {name} && ip link add {name} type veth peer name eth0 netns {name}"
         f" && ip link set {name} master switch up && ip -n {name} addr add 10.0.0.{number}/24 dev eth0"
-        f" && ip -n {name} link set eth0 up && ip -n {name} link set lo up")
+        f" && ip -n {name} link set eth0 up && ip -n {name} link set lo up && mkdir {name}-data")
     write(f"/run/{name}.conf", f"daemon off; master_process off; pid /run/{name}.pid;"
           f" events {{}} http {{ access_log off; server {{ listen 8080; return 200 {name}; }} }}")
-    run(f"SERF_SELF_NAME={name} {inside} systemctl start my-app")
+    run(f"MACHINE={name} ip netns exec {name} systemctl start my-app")
     until(name, lambda: get(f"http://10.0.0.{number}:8080"), name)
-    start(name, f"{inside} {AGENT} -node={name}")
+    return start_agent(name)
+
+
+def start_agent(name):
+    # `ip netns exec` gives each agent its own mounts, and so its own data directory.
+    command = f"mount --bind {name}-data /var/lib/serf && MACHINE={name} exec {AGENT} -node={name}"
+    return start(name, f"ip netns exec {name} sh -c '{command}'")
 
 
 def processes(count):
     return [Path(f"/run/web-{number}.pid").read_text() for number in range(1, count + 1)]
 
 
-def deploy_under_load(count):
-    everywhere = set(range(1, count + 1))
-    until("Caddy", behind_proxy(80), everywhere)
+def installed(count):
+    """The versions that the guide's script has written."""
+    return [Path(f"web-{number}-data/web-version").read_text().strip() for number in range(1, count + 1)]
+
+
+def until_all_serve(count):
+    until("the instances", lambda: bool(re.search(rf"web +{count} of {count}", run("serf services"))))
+    until("Caddy", behind_proxy(80), set(range(1, count + 1)))
+
+
+def deploy_under_load(command, version, count):
+    until_all_serve(count)
     before = processes(count)
 
-    with no_request_lost(f"{count} servers", 80):
-        output = run(as_printed(DEPLOY))
+    with no_request_lost(f"{command} on {count} servers", 80):
+        output = run(as_printed(command))
         assert re.search(rf"web +{count} of {count}", run("serf services")), "ok before the last server is available"
-        until("Caddy", behind_proxy(80), everywhere)
+        until_all_serve(count)
 
-    assert output.endswith(f"{count} ok, 0 failed, 0 skipped\n") and output.count("running v17") == count, output
+    assert output.endswith(f"{count} ok, 0 failed, 0 skipped\nThe version of 'web' is {version}.\n"), output
+    assert installed(count) == [version] * count
     assert all(old != new for old, new in zip(before, processes(count))), "a server has not restarted"
 
 
-def last_server_stays_while_the_other_is_broken():
-    """web-1 is healthy and has the first name. web-2 has no process, and its deploy fails."""
-    write("/run/web-2.full", "")
-    run("kill $(cat /run/web-2.pid)")
-    until("the failure", lambda: bool(re.search(r"web +1 of 2", run("serf services"))))
-    until("Caddy", behind_proxy(80), {1})
-    healthy = processes(1)
+def machine_that_was_off_catches_up(agent):
+    """`agent` is that of web-3. Its web server keeps running, so Caddy would reach the old version."""
+    agent.kill()
+    until("the failure", lambda: "web-3" in run("serf members -status=failed"))
+    output = run(as_printed("serf deploy web v18"))
+    assert as_printed("[3/3] web-3 skipped: the member is down, and catches up when it starts\n") in output, output
+    assert installed(3) == ["v18", "v18", "v17"]
 
-    with no_request_lost("one of two servers broken", 80):
-        code, lines = in_terminal("serf query -service=web -at-a-time=1 -health-timeout=2s deploy v17")
-        output = "\n".join(lines)
-        assert code == 1 and "[1/2] web-2 failed" in output and "[2/2] web-1 skipped" in output, output
-        assert as_printed("web-1 is the last healthy member of the service 'web'") in output, output
-        assert processes(1) == healthy, "the last healthy server has restarted"
+    with no_request_lost("a machine catches up", 80):
+        start_agent("web-3")
+        until("Caddy", behind_proxy(80), {1, 2, 3})
+        assert installed(3) == ["v18"] * 3, "the old version is in rotation"
+
+    _, lines = in_terminal("serf deploy web")
+    as_printed("\n".join(["$ serf deploy web", *lines]))
+
+
+def failure_is_reported_and_undone():
+    write("/run/web-2.full", "")
+    with no_request_lost("a failed deploy", 80):
+        code, lines = in_terminal("serf deploy web v19")
+        results = [line for line in lines if not line.startswith("web-")]
+        assert code == 1 and results[0].startswith("[1/3] web-1 ok"), (code, *lines)
+        as_printed("\n".join(results[1:]) + "\n```")
+        seconds = lines[results[1]] - float(Path("/run/web-2.failed").read_text())
+        print(f"exit status 3 is reported after {seconds:.3f} s")
+        assert "deploy-failed" in run("! serf status")
 
         os.remove("/run/web-2.full")
-        output = run(as_printed(DEPLOY))
-        assert output.startswith("[1/2] web-2 ok") and output.endswith("2 ok, 0 failed, 0 skipped\n"), output
-        until("Caddy", behind_proxy(80), {1, 2})
+        output = run(as_printed("serf deploy -rollback web"))
+        assert output.startswith("[1/2] web-2 ok") and installed(3) == ["v18"] * 3, output
+        until_all_serve(3)
+
+
+def minimum_stops_a_deploy():
+    run(as_printed("serf services minimum web 2"))
+    run("serf drain -node=web-3 on")
+    until("the drain", lambda: bool(re.search(r"web +2 of 3", run("serf services"))))
+    before = processes(3)
+
+    for command in "serf deploy -health-timeout=2s web v20", "serf drain -node=web-2 on":
+        output = run(f"! {command} 2>&1")
+        assert "minimum" in output and "-allow-outage" in output, output
+    assert processes(3) == before, "a server has restarted"
+    run("serf drain -node=web-3 off")
 
 
 def in_terminal(command):
@@ -97,22 +137,6 @@ def in_terminal(command):
         except OSError:  # The command has closed the terminal.
             pass
     return process.wait(), lines
-
-
-def failure_is_reported_and_repaired():
-    write("/run/web-2.full", "")
-    with no_request_lost("a failed deploy", 80):
-        code, lines = in_terminal(as_printed(DEPLOY))
-        failure = "[2/5] web-2 failed: exit status 3"
-        for wanted in as_printed("running 'deploy' on web-2"), failure, "1 ok, 1 failed, 3 skipped":
-            assert code == 1 and wanted in lines, (code, *lines)
-        assert as_printed("    | my-app: no space left on device") in lines, list(lines)
-        seconds = lines[failure] - float(Path("/run/web-2.failed").read_text())
-        print(f"exit status 3 is reported after {seconds:.3f} s")
-
-        os.remove("/run/web-2.full")
-        run(as_printed("serf query -node=web-2 -at-a-time=1 deploy v17"))
-        until("Caddy", behind_proxy(80), {1, 2, 3, 4, 5})
 
 
 def only_a_terminal_gets_a_hint():
@@ -145,7 +169,8 @@ def isolated(serf):
     """Runs in new namespaces. The files and the network of the machine do not change."""
     directory = os.getcwd()
     run("cp -a /etc etc && rm -rf etc/serf && mount --bind etc /etc"
-        " && for d in /run /var/log/nginx /var/lib; do mount -t tmpfs -o mode=755 none $d; done && mkdir /var/lib/nginx"
+        " && for d in /run /var/log/nginx /var/lib; do mount -t tmpfs -o mode=755 none $d; done"
+        " && mkdir /var/lib/nginx /var/lib/serf"
         " && ip link add switch address 02:00:00:00:00:01 type bridge"
         " && ip addr add 10.0.0.100/24 dev switch && ip link set switch up")
     write("bin/systemctl", SYSTEMCTL)
@@ -158,19 +183,23 @@ def isolated(serf):
     paste("/etc/caddy/Caddyfile", ":8003", ":80")
     as_printed("3 seconds are enough for Caddy")
     paste_deploy(pause=3)
+    write("/etc/serf/query.json", json.dumps({"event_handlers": ["query:deploy=cat"]}))
     run("umask 077; serf keygen > /etc/serf/key")
     start("lb", "serf agent -node=lb -bind=10.0.0.100 -encrypt-file=/etc/serf/key -dns-addr=:8600")
     until("the agent", lambda: "lb" in run("serf members"), True)
     start("caddy", "caddy run --config /etc/caddy/Caddyfile")
 
-    for number in 1, 2:
+    agents = [start_server(number) for number in (1, 2, 3)]
+    deploy_under_load("serf deploy web v17", "v17", 3)
+    machine_that_was_off_catches_up(agents[2])
+    failure_is_reported_and_undone()
+    minimum_stops_a_deploy()
+
+    for number in 4, 5:
         start_server(number)
-    deploy_under_load(2)
-    last_server_stays_while_the_other_is_broken()
-    for number in 3, 4, 5:
-        start_server(number)
-    deploy_under_load(5)
-    failure_is_reported_and_repaired()
+    until_all_serve(5)
+    assert installed(5) == ["v18"] * 5, "a new machine has not caught up"
+    deploy_under_load("serf deploy -rollback web", "v17", 5)
     only_a_terminal_gets_a_hint()
     if os.path.exists(HASHICORP):
         hashicorp_agent_sees_an_ordinary_query()

@@ -25,11 +25,7 @@ GUIDES = ["load-balancer", "canary", "deploys", "nightly-jobs", "dns", "recipes"
 GUIDES_NOT_RUN = {"kubernetes": "its cluster consists of pods, and has its own test"}
 # The beginning of each block, and the reason.
 BLOCKS_NOT_RUN = {
-    "deploys": {
-        "[1/3] web-1 failed: not in service": "a sample of output",
-        "$ serf query -service=web -at-a-time=1 deploy": "it needs a broken server; deploy.py has one",
-        "[1/3] web-1 ok": "a sample of output; deploy.py causes this failure",
-    },
+    "deploys": {"[1/3] web-1 ok": "a sample of output; deploy.py causes this failure"},
     "recipes": {"- job_name: web-dns": "it needs a resolver from another guide; run.py runs it"},
 }
 # A machine in a container may not set Podman's default limits.
@@ -87,10 +83,16 @@ def load_balancer(nodes, page):
 def deploys(nodes, page):
     started = "systemctl show -P ExecMainStartTimestampMonotonic nginx"
     before = nodes["web-1"].run(started)
-    follow(nodes, page)
+    [power_cut] = [step for step in page if step.text.startswith("Cut the power")]
+    next_step = page.index(power_cut) + 1
+    follow(nodes, page[:next_step])
+    await_output(nodes["web-1"], "serf members -status=failed | grep -c web-3", "1")
+    follow(nodes, page[next_step:])
 
     assert nodes["web-1"].run(started) != before, "nginx has not restarted"
     nodes["web-1"].run("if runuser -u serf -- systemctl --no-ask-password stop nginx; then exit 1; fi")
+    # The guide for alerts drains two of the three machines.
+    enter(nodes["web-1"], "serf services minimum web 0")
 
 
 def nightly_jobs(nodes, page):
