@@ -1,0 +1,218 @@
+"""What stops a deploy, a drain or a weight: bad input, missing rights, and the minimum of a service."""
+
+import json
+import os
+
+import pytest
+from harness import until, write
+from testbed.cases import expect, names
+from testbed.deploys import (
+    Fleet,
+    expect_status,
+    finish,
+    in_rotation,
+    launch,
+    refusal,
+    running,
+    runs,
+    state,
+    version_of_service,
+)
+
+pytestmark = pytest.mark.discovery
+
+VERSION_KEY, MINIMUM_KEY = "_serf_service/version/web", "_serf_service/minimum/web"
+
+
+@pytest.fixture
+def fleet(cluster):
+    with Fleet(cluster) as fleet:
+        yield fleet
+
+
+def plan(machine):
+    document = state(machine)
+    return document["version"], document["minimum"]
+
+
+def available(machine):
+    return set(in_rotation(machine))
+
+
+def assert_cannot_change_the_plan(machine, flags=""):
+    """The service must have the version v2 after v1, and the minimum 1 after 2."""
+    forged = json.dumps({"format": 1, "version": "v9", "order": 1 << 60})
+    write("forged.json", json.dumps({"values": [{"key": VERSION_KEY, "value": forged}]}))
+    write("other.json", json.dumps({"values": [{"key": "other", "value": "1"}]}))
+    finish(launch(machine, f"kv put {flags} other 1"), 0)
+
+    for command in "deploy {} web v9", "deploy {} -rollback web", "services minimum {} web 0":
+        assert "deploy" in refusal(machine, command.format(flags))
+    for verb, arguments in [
+        ("put", f"{VERSION_KEY} '{forged}'"),
+        ("put", f"{MINIMUM_KEY} 0"),
+        ("import", "forged.json"),
+        ("delete", VERSION_KEY),
+        ("delete", "-prefix _serf_service/"),
+        ("delete", "-prefix ''"),
+        ("revert", VERSION_KEY),
+        ("revert", MINIMUM_KEY),
+    ]:
+        refusal(machine, f"kv {verb} {flags} {arguments}")
+
+    # These may either fail or leave out the keys.
+    for verb, arguments in ("delete", "-prefix _"), ("delete", "-all"), ("revert", "-all"), ("import", "-replace other.json"):
+        machine.attempt(f"kv {verb} {flags} {arguments}")
+        assert plan(machine) == ("v2", 1), f"kv {verb} {arguments}"
+
+
+def write_plan_twice(machine, flags=""):
+    for command in "deploy {} web v2", "services minimum {} web 2", "services minimum {} web 1":
+        finish(launch(machine, command.format(flags)), 0)
+
+
+def test_invalid_version_never_reaches_the_script(fleet):
+    [n1] = fleet.create(1, version=None)
+    for version in "", "v1;id", "$(id)", "v 1", "../v1", ".v1", "v1\n", "é", "v" * 129:
+        assert "not a valid version" in refusal(n1, f"deploy web '{version}'")
+    assert runs(n1) == []
+
+    longest = "1.0_a-b+c:d@".ljust(128, "0")
+    finish(launch(n1, f"deploy web {longest}"), 0)
+    assert n1.read("installed") == version_of_service(n1) == longest
+
+
+def test_deploy_command_needs_a_data_directory_and_cannot_be_registered(fleet):
+    [n1] = fleet.create(1, version=None)
+    service = {"name": "api", "port": 81, "deploy": {"run": "true"}}
+    write("agent.json", json.dumps({"services": [service]}))
+    assert "'data_dir'" in refusal(n1, "agent -config-file=agent.json")
+
+    status, body = n1.http("PUT", "/v1/local/services/api", json.dumps(service))
+    assert status // 100 == 4 and "deploy" in body and n1.instances("api") == set()
+
+
+@pytest.mark.security
+def test_only_a_token_with_the_right_deploy_changes_the_version_or_the_minimum(fleet):
+    [n1] = fleet.create(1)
+    rights = {"ci": "-deploy=web", "other": "-deploy=api", "old": "-value=* -service=* -query=* -event=*"}
+    tokens = {name: json.loads(n1.command(f"token -format=json {name} {flags}")) for name, flags in rights.items()}
+    ci, other, old = (f"-rpc-auth={token['secret']}" for token in tokens.values())
+    n1.settings |= {"rpc_auth": "the-secret-of-the-owner", "tokens": [token["entry"] for token in tokens.values()]}
+    fleet.cluster.reboot([n1])
+    os.environ["SERF_RPC_AUTH"] = n1.settings["rpc_auth"]
+
+    write_plan_twice(n1, ci)
+    assert "'deploy'" in refusal(n1, f"deploy {other} web v9")
+    refusal(n1, f"kv put {ci} {MINIMUM_KEY} 0")
+    assert_cannot_change_the_plan(n1, old)
+    assert state(n1, old)["version"] == "v2" and runs(n1) == ["v1", "v2"]
+
+
+@pytest.mark.security
+def test_only_a_role_with_the_right_deploy_changes_the_version_or_the_minimum(cluster, fleet):
+    cluster.has_roles = True
+    cluster.create(1)
+    admin = cluster.admin
+    admin.command("trust role old -service=* -value=* -query=* -event=* -maintain=*")
+    admin.command("trust role ci -deploy=web")
+    server, ci = fleet.add_server(), cluster.add()
+    server.settings["identity"] = cluster.invite(server.name, "old")
+    ci.settings["identity"] = cluster.invite(ci.name, "ci")
+    cluster.start([server, ci])
+    expect(cluster.machines, available, {server.name})
+
+    finish(launch(admin, "deploy web v1"), 0)
+    expect([ci], version_of_service, "v1")
+    write_plan_twice(ci)
+    expect(cluster.machines, plan, ("v2", 1))
+
+    assert_cannot_change_the_plan(server)
+    assert plan(admin) == ("v2", 1) and runs(server) == ["v1", "v2"]
+    expect_status(admin, set(), 0)
+
+
+def test_replacing_all_values_keeps_the_version_and_the_minimum(fleet):
+    [n1] = fleet.create(1)
+    n1.command("services minimum web 1")
+    write("values.json", json.dumps({"values": [{"key": "other", "value": "1"}]}))
+
+    for command in "kv delete -all", "kv import -replace values.json":
+        n1.command(command)
+        assert plan(n1) == ("v1", 1), command
+
+
+def test_deploy_that_has_changed_nothing_does_not_advise_a_rollback(fleet):
+    [n1] = fleet.create(1)
+    n1.command("deploy web v2")
+    n1.command("services minimum web 1")
+
+    # A rollback would install v1.
+    output = refusal(n1, "deploy -health-timeout=1s web v3")
+    assert "minimum" in output and "-rollback" not in output
+
+
+def test_minimum_stops_commands_in_scripts_unless_they_allow_an_outage(cluster, fleet):
+    cluster.settings["event_handlers"] = ["query:update=echo update >> runs"]
+    n1, n2, _ = servers = fleet.create(3)
+    finish(launch(n1, "services minimum web 3"), 0)
+
+    drains = {f"drain -node={n2} {{}} on": f"drain -node={n2} off"}
+    drains[f"drain -node={n2} -service=web {{}} on"] = f"drain -node={n2} -service=web off"
+    drains[f"services weight -node={n2} {{}} web 0"] = f"services weight -node={n2} web reset"
+    rolls = ["deploy -health-timeout=1s {} web v2", "query -service=web -at-a-time=1 -health-timeout=1s {} update"]
+    for command in *drains, *rolls:
+        for flag in "", "-dry-run":
+            assert "minimum" in refusal(n1, command.format(flag))
+    assert available(n2) == names(servers) and [runs(it) for it in servers] == [["v1"]] * 3
+
+    for command, undo in drains.items():
+        n1.command(command.format("-allow-outage"))
+        expect([n1], available, names(servers) - {n2.name})
+        n1.command(undo)
+        expect([n1], available, names(servers))
+    for command in rolls:
+        n1.command(command.replace("-health-timeout=1s", "-at-a-time=3").format("-allow-outage"))
+    assert [runs(it) for it in servers] == [["v1", "v2", "update"]] * 3
+
+
+def test_minimum_limits_the_batches_of_a_deploy(fleet):
+    n1, *_ = servers = fleet.create(3)
+    n1.command("services minimum web 2")
+
+    deploy, counts = launch(n1, "deploy -at-a-time=3 web v2"), set()
+    until("the deploy", lambda: counts.add(len(available(n1))) or deploy.poll() is not None, interval=0.02)
+    finish(deploy, 0)
+    assert min(counts) == 2
+    expect([n1], in_rotation, running(servers, "v2"))
+
+
+def test_machine_may_drain_itself_below_the_minimum_and_that_is_reported(fleet):
+    n1, n2 = fleet.create(2, version=None)
+    n1.command("services minimum web 2")
+    expect([n2], plan, (None, 2))
+    assert 'serf_service_minimum_instances{service="web"} 2\n' in n2.http("GET", "/metrics").body
+    assert [it["minimum"] for it in json.loads(n2.http("GET", "/v1/services").body)] == [2]
+
+    finish(launch(n2, "drain on"), 0)
+    expect_status(n1, {("below-minimum", "")}, 2)
+    n1.command("services minimum web 0")
+    expect_status(n1, set(), 0)
+    until("the metric", lambda: "serf_service_minimum_instances{" in n1.http("GET", "/metrics").body, False)
+
+
+def test_leftover_weights_are_a_warning_until_one_command_resets_them(fleet):
+    n1, n2, n3 = fleet.create(3, version=None)
+
+    def weights(machine):
+        return [it["weight"] for it in json.loads(machine.http("GET", "/v1/services/web").body)]
+
+    n1.command(f"services weight -node={n2} -node={n3} web 9")
+    assert "serf services weight -cluster web reset" in expect_status(n1, {("leftover-weights", "")}, 0)
+    finish(launch(n1, "services weight -cluster -dry-run web reset"), 0)
+    assert weights(n1) == [1, 9, 9]
+
+    n1.command("services weight web 0")
+    assert "keeps the weight 0" in finish(launch(n1, "services weight -cluster web reset"), 0)
+    expect([n1, n2, n3], weights, [0, 1, 1])
+    expect_status(n1, set(), 0)
