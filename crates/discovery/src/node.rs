@@ -28,6 +28,8 @@ pub struct Node {
     /// The advertised address.
     pub ip: IpAddr,
     gossip_port: u16,
+    /// See [`Member::agent_run`].
+    pub(crate) agent_run: Option<u32>,
     pub status: Status,
     /// See [`Member::run_id`].
     pub run_id: Option<u64>,
@@ -61,6 +63,7 @@ impl Node {
         let ip = member.addr.host.ip()?;
         Some(Self {
             run_id: member.run_id(),
+            agent_run: member.agent_run(),
             gossip_port: member.addr.port,
             ..Self::new(member.name.clone(), ip, member.status, tags::of(member))
         })
@@ -78,6 +81,7 @@ impl Node {
             tagged,
             outage: None,
             run_id: None,
+            agent_run: None,
             gossip_port: 0,
             remarks: None,
             services: Service::of_tags(&tags).into_iter().map(Arc::new).collect(),
@@ -151,6 +155,7 @@ impl Node {
             outage,
             run_id,
             services: _,
+            agent_run: _,
             gossip_port: _,
             remarks: _,
             announced_checks,

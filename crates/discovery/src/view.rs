@@ -7,9 +7,10 @@ use serfdom_proto::swim::Name;
 use serfdom_proto::vec_map::VecMap;
 
 use crate::catalog::{Catalog, Editor};
+use crate::deploy::Deployment;
 use crate::locality::Locality;
 use crate::node::{Node, Remarks};
-use crate::service::announcement::{AnnouncedState, PROBLEMS_KEY, Problem, Problems};
+use crate::service::announcement::{AnnouncedState, Announcement, PROBLEMS_KEY, Problem, Problems};
 
 /// A catalog, and the states that its services come from.
 #[derive(Debug)]
@@ -23,6 +24,8 @@ pub struct View {
 struct Applied {
     state: AnnouncedState,
     problems: Problems,
+    /// Whether the catalog holds back a service that the state has in rotation.
+    has_other_run: bool,
 }
 
 impl View {
@@ -46,9 +49,15 @@ impl View {
 
     /// Adds or replaces a member, with the services of its state.
     pub fn insert(&mut self, mut node: Node, state: AnnouncedState) {
-        let Applied { state: before, mut problems } = self.applied.remove(&node.id).unwrap_or_default();
-        let mut announcement = self.editor.node(&node.id).map(Node::announcement).unwrap_or_default();
+        let (before, mut problems, mut announcement) =
+            match (self.applied.remove(&node.id), self.editor.node(&node.id)) {
+                (Some(Applied { state, problems, has_other_run: false }), Some(old)) => {
+                    (state, problems, old.announcement())
+                }
+                _ => Default::default(),
+            };
         announcement.follow(&before, &state, &mut problems);
+        let has_other_run = node.agent_run.is_some_and(|run| hold_other_runs(&mut announcement, run));
 
         let beyond_role = problems.values().filter_map(|problem| match problem {
             Problem::BeyondRole(name) => Some(name.clone()),
@@ -59,7 +68,7 @@ impl View {
         node.remarks = (remarks != Remarks::default()).then(|| Box::new(remarks));
 
         if !state.is_empty() {
-            self.applied.insert(node.id.clone(), Applied { state, problems });
+            self.applied.insert(node.id.clone(), Applied { state, problems, has_other_run });
         }
         self.editor.insert(node.with_announcement(announcement));
     }
@@ -75,6 +84,16 @@ impl View {
     }
 }
 
+/// Takes the deployed services of another run out of rotation. Returns whether there are any.
+fn hold_other_runs(announcement: &mut Announcement, run: u32) -> bool {
+    let mut has_any = false;
+    for service in announcement.services.iter_mut().filter(|it| Deployment::is_of_other_run(it, run)) {
+        Arc::make_mut(service).is_drained = true;
+        has_any = true;
+    }
+    has_any
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -88,6 +107,33 @@ mod tests {
     use crate::testing::{member_state, node, service};
 
     const NAMES: [&str; 3] = ["api", "db", "web"];
+
+    #[test]
+    fn deployed_service_is_in_rotation_only_while_its_announcement_is_of_the_current_run() {
+        let mut view = View::new("a".into());
+        let mut in_rotation = |member_run, state_run: &str| {
+            let meta =
+                BTreeMap::from([(crate::deploy::META_KEY.to_owned(), format!("running v1 1;{state_run}"))]);
+            let web = Service { meta: meta.into(), ..service("web 80") };
+            let records = [web, service("db 1")].map(|it| service_record(&it.id.clone(), Some(it)));
+
+            let mut member = node("b 10.0.0.2 alive");
+            member.agent_run = member_run;
+            view.insert(member, AnnouncedState::new(member_state(&records.into()), None));
+            view.catalog().instances(|_, _| true).iter().filter(|it| it.is_available()).count()
+        };
+
+        // The member's return and its new state can arrive in either order.
+        let steps = [
+            (None, "a"),
+            (Some(10), "a"),
+            (Some(11), "a"),
+            (Some(11), "b"),
+            (Some(11), "c"),
+            (Some(12), "c"),
+        ];
+        assert_eq!(steps.map(|(member, state)| in_rotation(member, state)), [2, 2, 1, 2, 1, 2]);
+    }
 
     #[test]
     fn all_readers_have_the_services_that_the_role_allows() {

@@ -203,6 +203,10 @@ impl Core {
             return Ok(());
         }
 
+        if self.local().runs_deploy_command() {
+            let message = "a restart would interrupt a deploy on this machine; try again when `serf services` shows it has ended";
+            return Err(MaintenanceError::new(ErrorKind::Rejected, message));
+        }
         self.restarts().request(by).await.map_err(|error| match error {
             RestartError::Unsupported => MaintenanceError::new(ErrorKind::Unsupported, error),
             _ => MaintenanceError::new(ErrorKind::Rejected, error),

@@ -228,6 +228,7 @@ impl Starting {
             node_config.serf.gossip.keys = keys;
         }
         node_config.serf.agent_version = env!("CARGO_PKG_VERSION").into();
+        node_config.serf.agent_version.extend(local.deploy_run().map(|run| format!("+{run:x}")));
         // Health must change on a full disk too, and must not return from the last run.
         node_config.serf.store_member_state = false;
         node_config.survives_bad_disk = true;

@@ -22,7 +22,10 @@ pub(crate) const COMMAND: Command = Command {
         received it, use `serf query` instead.",
     failure: "The name and payload are too long, or the agent could not be reached.",
     examples: &[
-        ("serf event deploy 1f3870be", "Trigger a deployment on all nodes."),
+        (
+            "serf event deploy 1f3870be",
+            "Run a handler on all nodes that are up. `serf deploy` also reaches the others.",
+        ),
         ("serf event -coalesce=false tick", "Deliver this event even if another tick follows right away."),
         ("date | serf event -payload-file=- now", "Send a program's output as the payload."),
     ],

@@ -1,7 +1,10 @@
 //! What an instance with a `deploy` command announces about its version.
 //!
-//! It is one entry of the service's metadata, such as `running v18 1798832000000000`. Unless the instance is running, it
-//! is also announced as drained, so that older agents send it no traffic either.
+//! It is one entry of the service's metadata, such as `running v18 1798832000000000;1f3a`. Unless the instance is running,
+//! it is also announced as drained, so that older agents send it no traffic either.
+//!
+//! The last part is the ID of the agent's run. When a machine returns, its peers learn that it is alive a moment before
+//! they get its new announcement. The ID tells them that the one they have is from before it was off.
 
 use std::fmt;
 
@@ -44,7 +47,7 @@ impl Deployment {
     }
 
     pub fn parse(text: &str) -> Option<Self> {
-        let mut words = text.split(' ');
+        let mut words = text.split(';').next()?.split(' ');
         let word = words.next()?;
         let stages = [Stage::Running, Stage::Waiting, Stage::Deploying, Stage::Failed];
         let stage = stages.into_iter().find(|stage| stage.as_str() == word)?;
@@ -59,7 +62,18 @@ impl Deployment {
     /// A definition has this text in its metadata, which reserves the room in the member state.
     pub fn longest() -> String {
         let release = Release { version: "0".repeat(VERSION_MAX), order: u64::MAX };
-        Self { stage: Stage::Deploying, release }.to_string()
+        Self { stage: Stage::Deploying, release }.announced(u32::MAX)
+    }
+
+    /// The value of [`META_KEY`].
+    pub(crate) fn announced(&self, run: u32) -> String {
+        format!("{self};{run:x}")
+    }
+
+    /// Whether another run of the agent has announced this service. Its version may be outdated by now.
+    pub(crate) fn is_of_other_run(service: &Service, run: u32) -> bool {
+        let announced = service.meta.get(META_KEY).and_then(|text| text.split_once(';'));
+        announced.is_some_and(|(_, other)| u32::from_str_radix(other, 16) != Ok(run))
     }
 
     /// `None` before the first deploy.

@@ -131,10 +131,10 @@ impl Plan {
         }
     }
 
-    /// Whether `-rollback` undoes a deploy of this version that has begun. Otherwise it changes the service's version.
-    pub fn can_undo(&self, version: &str) -> bool {
-        self.release.as_ref().is_some_and(|current| current.version != version)
-            && self.previous.as_deref() != Some(version)
+    /// The version to deploy in order to undo an unfinished deploy. Advice names it, because what `-rollback` chooses
+    /// changes if the only instance with the new version leaves.
+    pub fn version_before(&self, unfinished: &str) -> Option<&str> {
+        self.release.as_ref().map(|current| current.version.as_str()).filter(|current| *current != unfinished)
     }
 
     /// The value of [`release_key`] after a successful deploy. The error is a later deploy that has finished first.

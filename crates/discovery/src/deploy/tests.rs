@@ -181,7 +181,7 @@ fn rollback_undoes_an_unfinished_deploy_and_continues_an_unfinished_rollback() {
     assert_eq!(plan.rollback_version(&[&release("v2", 20), &release("v1", 10)]), Some("v1"));
     assert_eq!(plan.rollback_version(&[&release("v2", 20), &release("v3", 30)]), Some("v2"));
     assert_eq!(plan.rollback_version(&[&release("v2", 20), &release("v1", 30)]), Some("v1"));
-    assert_eq!(["v1", "v2", "v3"].map(|version| plan.can_undo(version)), [false, false, true]);
+    assert_eq!(["v2", "v3"].map(|version| plan.version_before(version)), [None, Some("v2")]);
     assert_eq!(Plan::default().rollback_version(&[&release("v1", 10)]), None);
 }
 

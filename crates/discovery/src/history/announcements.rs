@@ -98,7 +98,8 @@ pub fn compare(
         entries.extend(check_entries(node, service, &mut failing));
         let outcome = old.and_then(|old| deploy_entry(node, old, service));
         // The reason of a failed deploy needs no second entry.
-        if !(outcome.is_some() && service.is_drained && old.is_some_and(|old| old.is_drained)) {
+        let has_failed = Deployment::of(service).is_some_and(|deployment| deployment.stage == Stage::Failed);
+        if !(outcome.is_some() && has_failed && old.is_some_and(|old| old.is_drained)) {
             entries.extend(drain_entry(node, old.and_then(drain_reason).or(recorded.drain_reason), service));
         }
         entries.extend(outcome);

@@ -26,6 +26,8 @@ pub struct HandedLocal {
     /// By ID, configured ones too.
     pub(super) services: BTreeMap<String, HandedService>,
     pub(super) layout: Layout,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) deploy_run: Option<u32>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]

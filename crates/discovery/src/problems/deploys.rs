@@ -110,10 +110,8 @@ fn unfinished(service: &str, plan: &Plan, instances: &[Deployed]) -> Option<Prob
 }
 
 fn undo(service: &str, plan: &Plan, version: &str) -> String {
-    match plan.can_undo(version) {
-        true => format!(", or undo it with `serf deploy -rollback {}`", word(service)),
-        false => String::new(),
-    }
+    let advice = |before| format!(", or go back with `serf deploy {} {before}`", word(service));
+    plan.version_before(version).map(advice).unwrap_or_default()
 }
 
 fn word(name: &str) -> String {

@@ -5,7 +5,8 @@
 //! on with the tags. So it reaches all members, and disappears when another program takes over the name.
 //!
 //! The version of an agent precedes the mark, followed by its length in one byte. An embedded node has [`EMBEDDED`] in
-//! that place, the level of the calls that it answers, and the ID of its run.
+//! that place, the level of the calls that it answers, and the ID of its run. An agent that deploys services adds the ID
+//! of its run to its version, as in `0.4.0+1f3a`.
 
 use alloc::format;
 use alloc::string::String;
@@ -183,9 +184,16 @@ impl<I, A> Member<I, A> {
             return Some(FIRST_AGENT.into());
         }
 
-        let version = split(&self.meta).1?;
-        let is_plain = version.iter().all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(byte));
+        let version = split(&self.meta).1?.split(|byte| *byte == b'+').next()?;
+        let is_plain = version.iter().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(byte));
         if is_plain { String::from_utf8(version.into()).ok() } else { None }
+    }
+
+    /// The ID of its run, if the member is an agent that deploys services.
+    #[doc(hidden)]
+    pub fn agent_run(&self) -> Option<u32> {
+        let (_, run) = str::from_utf8(split(&self.meta).1?).ok()?.split_once('+')?;
+        u32::from_str_radix(run, 16).ok()
     }
 }
 

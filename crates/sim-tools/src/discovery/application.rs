@@ -9,7 +9,7 @@ use serfdom_proto::serf::Node;
 use serfdom_proto::serf::trust::PLAN_PREFIX;
 use serfdom_proto::swim::{Instant, Rng};
 
-use super::machine::Plant;
+use super::plant::Plant;
 
 pub(super) const SERVICE: &str = "web";
 /// The script of such a version fails, and the other one installs an application that doesn't start.
@@ -47,12 +47,12 @@ impl Application {
     }
 
     /// The script of the last agent has ended with it.
-    pub(super) fn start(&mut self, local: &mut Local, plant: Option<Plant>, now: Instant) {
+    pub(super) fn start(&mut self, local: &mut Local, plant: Option<Plant>, run: u32, now: Instant) {
         (self.job, self.is_script_running) = (None, false);
         if plant == Some(Plant::ForgetsFailedDeploy) {
             self.records.values_mut().for_each(|record| record.error = None);
         }
-        local.restore_deploys(self.records.clone(), now);
+        local.restore_deploys(self.records.clone(), run, now);
     }
 
     pub(super) fn work(

@@ -16,7 +16,8 @@ use serfdom_proto::swim::Rng;
 use serfdom_sim::{Completed, Link, NodeIndex, Sim, Tracer, Violation, catch_panic, random};
 
 use super::application::{Application, BAD_VERSIONS, SERVICE, plan_of};
-use super::machine::{Agent, Machine, Plant};
+use super::machine::{Agent, Machine};
+use super::plant::Plant;
 use super::{Cluster, RECOVERY, TICK, Verdict, broken};
 
 const ENTERS_CURRENT: &str = "no instance enters rotation with a version that it knows to be outdated";

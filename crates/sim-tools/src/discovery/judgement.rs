@@ -8,7 +8,7 @@ use serfdom_discovery::problems::{Facts, Roles, assess};
 use serfdom_discovery::testing::formats::SECOND;
 use serfdom_sim::{Fault, Link, NodeIndex};
 
-use super::machine::Plant;
+use super::plant::Plant;
 use super::{Cluster, PROBLEMS_ARE_TRUE, Verdict, broken};
 
 /// Each as its code, its member and its service.

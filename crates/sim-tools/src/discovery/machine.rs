@@ -26,20 +26,7 @@ use serfdom_sim::{NodeIndex, Sim};
 
 use super::application::{Application, SERVICE};
 use super::join_list::JoinList;
-
-/// A fault that a test plants in the agent, to show that a rule catches it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Plant {
-    MissesStateChanges,
-    HidesFullDisk,
-    DropsHandover,
-    IgnoresRoles,
-    OverlooksFailures,
-    IgnoresPlans,
-    RunsScriptEarly,
-    ForgetsFailedDeploy,
-    IgnoresMinimum,
-}
+use super::plant::Plant;
 
 pub(super) struct Machine {
     at: NodeIndex,
@@ -106,11 +93,12 @@ impl Machine {
         let config = LocalConfig { name: name.clone(), ..config(&settings) };
         let mut local = Local::new(&config, restored, &TestFormats, now);
         if let Some(application) = &mut self.application {
-            application.start(&mut local, self.plant, now);
+            application.start(&mut local, self.plant, self.rng.next_u32(), now);
         }
 
         let started = sim.start_with(self.at, |node| {
             node.tags = local.first_tags();
+            node.agent_version = local.deploy_run().map(|run| format!("0.4.0+{run:x}")).unwrap_or_default();
             let records = local.first_member_state().into_iter();
             node.first_member_state =
                 Some(records.filter_map(|(part, key, value)| Some((part, key, value?))).collect());

@@ -7,6 +7,7 @@ pub(crate) mod deploys;
 mod join_list;
 mod judgement;
 mod machine;
+mod plant;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -27,7 +28,8 @@ use serfdom_sim::{
 };
 
 use self::client::{Client, Request, SERVICES};
-use self::machine::{Machine, Plant};
+use self::machine::Machine;
+use self::plant::Plant;
 
 const VIEWS_AGREE: &str = "all views agree at rest";
 const CHANGES_SURVIVE: &str = "a confirmed change survives a power failure";

@@ -12,7 +12,7 @@ use serfdom::{Serf, StateError};
 use serfdom_discovery::deploy::{Failure, Plans, Record, read_plans};
 use serfdom_discovery::local::services::{DeployJob, DeployRecords};
 use serfdom_support::files::{self, FileError};
-use serfdom_support::shell;
+use serfdom_support::shell::{self, CommandError};
 use serfdom_support::task::unblock;
 
 use super::error::ReadError;
@@ -98,7 +98,13 @@ async fn store_and_run(job: &DeployJob, file: Arc<DeployFile>) -> Result<(), Fai
         ("SERF_SERVICE_PORT", job.service.port.to_string()),
     ];
     let result = shell::run_with(&script.run, &variables, script.timeout).await;
-    result.map_err(|(error, output)| Failure { error: error.to_string(), output })
+    result.map_err(|(error, output)| {
+        let error = match error {
+            CommandError::Timeout(_) => format!("its command {error}"),
+            _ => error.to_string(),
+        };
+        Failure { error, output }
+    })
 }
 
 /// The plans of all services, as this node has them now.

@@ -1,5 +1,6 @@
 //! Does the work that `Local` returns. The task sleeps without a timer while there is none.
 
+use std::hash::{BuildHasher, RandomState};
 use std::mem;
 use std::pin::pin;
 use std::sync::Arc;
@@ -97,7 +98,9 @@ impl RestoredTags {
             Restored { files: files.targets(), tags, stored, report_age: files.read_report_age(), handover };
 
         let shared = Arc::new(Shared::new(config, restored, telemetry, history));
-        shared.change(|local, now| local.restore_deploys(deploy_file.records(), now));
+        shared.change(|local, now| {
+            local.restore_deploys(deploy_file.records(), RandomState::new().hash_one(0) as u32, now)
+        });
         let mut worker = Worker {
             shared,
             files: Arc::new(files),
@@ -139,6 +142,11 @@ impl StartingNode {
     /// The tags with which the node must start.
     pub fn first_tags(&self) -> Tags {
         self.worker.shared.change(|local, _| local.first_tags())
+    }
+
+    /// See [`Local::deploy_run`].
+    pub fn deploy_run(&self) -> Option<u32> {
+        self.worker.shared.read(Local::deploy_run)
     }
 
     /// The member state with which the node must start, as changes of an empty one.

@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use serfdom::proto::serf::Readiness;
-use serfdom::proto::serf::trust::PLAN_PREFIX;
+use serfdom::proto::serf::trust::is_spared;
 use serfdom::{Error, Failure, Serf, SharedValue, SharedValues, StateError};
 use serfdom_client::remote::values;
 use serfdom_client::remote::values::{Change, Status, check_key};
@@ -223,11 +223,6 @@ impl Core {
         log::info!(target: "agent", "deleted shared values: prefix={} keys={count}", logged_name(prefix.as_bytes()));
         Ok(count)
     }
-}
-
-/// The versions and minimums of services take another right, so a change of a shorter prefix leaves them alone.
-fn is_spared(prefix: &str, key: &str) -> bool {
-    key.starts_with(PLAN_PREFIX) && !prefix.starts_with(PLAN_PREFIX)
 }
 
 fn client_of(token: &str) -> String {

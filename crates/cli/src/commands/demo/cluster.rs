@@ -11,7 +11,8 @@ use serfdom_client::os_error;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::machine::{BREAK, PLAN_VARIABLE, REPAIR, VERSION_VARIABLE};
+use super::machine::{BREAK, PLAN_VARIABLE, REPAIR};
+use super::web_server::VERSION_VARIABLE;
 use crate::command::{Failure, Result};
 use crate::commands::failed;
 use crate::commands::keygen::new_key;

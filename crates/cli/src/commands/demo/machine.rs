@@ -17,8 +17,6 @@ use crate::output::Output;
 /// Turns `serf demo` into one machine. It holds a JSON object with the name, the key, the seeds and the addresses.
 pub(super) const PLAN_VARIABLE: &str = "SERFDOM_DEMO_MACHINE";
 pub(super) const SERVICE: &str = "web";
-/// The file in which the deploy command leaves the version for the web server.
-pub(super) const VERSION_VARIABLE: &str = "SERFDOM_DEMO_VERSION_FILE";
 const DEPLOY_COMMAND: &str = if cfg!(windows) {
     r#"if "%SERF_DEPLOY_VERSION%"=="broken" (echo this version does not start& exit 1) else echo %SERF_DEPLOY_VERSION% > "%SERFDOM_DEMO_VERSION_FILE%""#
 } else {

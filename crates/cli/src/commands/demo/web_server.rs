@@ -6,7 +6,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::machine::VERSION_VARIABLE;
+/// Names the file in which the deploy command leaves the version.
+pub(super) const VERSION_VARIABLE: &str = "SERFDOM_DEMO_VERSION_FILE";
 
 /// A browser opens up to six connections in advance, and the health check must still get through.
 const THREADS: usize = 8;

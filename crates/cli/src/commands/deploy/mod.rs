@@ -76,7 +76,11 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     state.require_deploy_command()?;
     let version = match version {
         Some(version) => version,
-        None if flags.is_on("rollback") => state.rollback_version()?,
+        None if flags.is_on("rollback") => {
+            let version = state.rollback_version()?;
+            out.line_unless_json(format!("Going back to {version}."));
+            version
+        }
         None => return state.print(out),
     };
     services::request(NOT_DEPLOYED, send::<CheckDeploy>(&agent, service)).await?;

@@ -28,7 +28,7 @@ struct Rollout<'a> {
     left_over: BTreeMap<String, &'static str>,
     /// Whether an instance is known to run the version.
     is_running: bool,
-    can_undo: bool,
+    undo_command: Option<String>,
     out: &'a mut Output,
 }
 
@@ -95,7 +95,7 @@ pub(super) async fn run(
         finished: BTreeSet::new(),
         left_over: BTreeMap::new(),
         is_running: false,
-        can_undo: false,
+        undo_command: None,
         out,
     };
 
@@ -174,7 +174,7 @@ impl Rollout<'_> {
             members.iter().map(|(name, it)| (name.clone(), it.unwrap_or("the deploy has stopped"))).collect();
         self.report.total = self.finished.len() + members.len();
         self.is_running |= state.is_running_anywhere(&release.version);
-        self.can_undo = state.can_undo(&release.version);
+        self.undo_command = state.undo_command(&release.version);
         if let Some(later) = state.later_version(release) {
             return Ok(Next::GiveWayTo(later));
         }
@@ -217,7 +217,10 @@ impl Rollout<'_> {
                     self.left_over.remove(&name);
                     self.finished.insert(name);
                 }
-                Ending::Superseded(version) => later = Some(version),
+                Ending::Superseded(version) => {
+                    self.left_over.insert(name, "a later deploy has taken it over");
+                    later = Some(version);
+                }
                 Ending::WasDown => {}
             }
         }
@@ -227,7 +230,7 @@ impl Rollout<'_> {
             return Err(gave_way(&later));
         }
         if let Some(name) = failed {
-            return Err(self.stopped(&format!("the deploy failed on {name}")));
+            return Err(self.stopped(&format!("the deploy failed on {name}, which stays out of rotation")));
         }
         // Only the new version is on trial. The planner allows for the failure of any other member.
         listing.retain(|name, _| self.finished.contains(name));
@@ -235,11 +238,12 @@ impl Rollout<'_> {
     }
 
     fn stopped(&self, reason: &str) -> Failure {
-        let service = shell_argument(&self.target.service, "SERVICE");
         let mut message =
             format!("Error: {}.\nRun the command again to finish the deploy", escape_control(reason));
-        if self.can_undo && (self.is_running || !self.finished.is_empty()) {
-            message += &format!(", or `serf deploy -rollback {service}` to undo it");
+        if let Some(command) =
+            self.undo_command.as_ref().filter(|_| self.is_running || !self.finished.is_empty())
+        {
+            message += &format!(", or `{command}` to go back");
         }
         (message + ".").into()
     }

@@ -68,8 +68,8 @@ impl State {
         Some(latest.version.clone())
     }
 
-    pub(super) fn can_undo(&self, version: &str) -> bool {
-        self.plan.can_undo(version)
+    pub(super) fn undo_command(&self, version: &str) -> Option<String> {
+        self.plan.version_before(version).map(|before| self.command(before))
     }
 
     pub(super) fn is_running_anywhere(&self, version: &str) -> bool {
@@ -83,7 +83,7 @@ impl State {
             let obstacle = match (deployment, instance.status()) {
                 (Some(deployment), _) if deployment.runs(version) => continue,
                 (None, _) => Some("its instance has no deploy command"),
-                (_, Some(Failed | Leaving)) => Some("the member is down, and catches up when it starts"),
+                (_, Some(Failed | Leaving)) => Some("the member is down, and catches up at its next start"),
                 (_, Some(Unreachable)) => Some("the member does not answer"),
                 _ => None,
             };

@@ -179,7 +179,10 @@ impl<'a> Planner<'a> {
             _ if self.scope.are_named => None,
             None => Some("the member is not alive, or no longer matches"),
             Some(member) if Verdict::of_tags_of(member).has(HealthStatus::Drained) => {
-                Some("the member is drained")
+                Some(match self.scope.service {
+                    Some(_) => "the member is drained, and catches up when the drain ends",
+                    None => "the member is drained",
+                })
             }
             Some(_) => None,
         };

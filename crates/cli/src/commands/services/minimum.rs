@@ -41,7 +41,11 @@ pub(super) async fn run(arguments: &[&str], flags: &Flags, out: &mut Output) -> 
 }
 
 fn warn_of_tight_minimum(available: usize, minimum: usize) {
-    if minimum > 0 && available <= minimum {
+    if available < minimum {
+        info::warn(&format!(
+            "the service has only {available} available instance(s), so `serf status` now reports an error"
+        ));
+    } else if minimum > 0 && available == minimum {
         info::warn(&format!(
             "the service has {available} available instance(s), so it can't spare one for a deploy or a drain"
         ));

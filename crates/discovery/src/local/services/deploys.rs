@@ -31,6 +31,8 @@ pub struct DeployJob {
 pub(super) struct Deploys {
     /// By ID.
     instances: VecMap<String, Instance>,
+    /// The ID of this run of the agent. It stays across a handover, at which nothing leaves the rotation.
+    run: Option<u32>,
     records: DeployRecords,
     plans: Plans,
     certainty: Certainty,
@@ -84,7 +86,10 @@ impl Deploys {
 
         let mut meta = service.meta.to_map();
         meta.remove(META_KEY);
-        meta.extend(installer.map(|it| (META_KEY.to_owned(), it.deployment().to_string())));
+        meta.extend(
+            installer
+                .map(|it| (META_KEY.to_owned(), it.deployment().announced(self.run.unwrap_or_default()))),
+        );
         service.meta = meta.into();
 
         if let Some(reason) = installer.and_then(Installer::reason) {
@@ -118,13 +123,26 @@ impl Services {
         self.deploys.instances.insert(id.to_owned(), instance);
     }
 
-    pub(in crate::local) fn restore_deploys(&mut self, records: DeployRecords, now: Instant) {
+    pub(in crate::local) fn restore_deploys(&mut self, records: DeployRecords, run: u32, now: Instant) {
+        self.deploys.run.get_or_insert(run);
         for Instance { key, installer, .. } in self.deploys.instances.values_mut() {
             if let Some(record) = records.get(key) {
                 installer.restore(record.clone(), now);
             }
         }
         self.deploys.records = records;
+    }
+
+    pub(in crate::local) fn deploy_run(&self) -> Option<u32> {
+        self.deploys.run.filter(|_| !self.deploys.instances.is_empty())
+    }
+
+    pub(in crate::local) fn continue_deploy_run(&mut self, run: Option<u32>) {
+        self.deploys.run = run;
+    }
+
+    pub(in crate::local) fn runs_deploy_command(&self) -> bool {
+        self.deploys.instances.values().any(|instance| instance.installer.is_installing())
     }
 
     pub(in crate::local) fn set_plans(&mut self, plans: Plans, certainty: Certainty) {
@@ -156,7 +174,7 @@ impl Services {
     }
 
     pub(in crate::local) fn advance_deploys(&mut self, is_node_drained: bool, now: Instant) {
-        let Deploys { instances, records, plans, certainty, jobs, deadline } = &mut self.deploys;
+        let Deploys { instances, records, plans, certainty, jobs, deadline, .. } = &mut self.deploys;
         *deadline = None;
 
         for (id, Instance { key, installer, shown }) in instances.iter_mut() {

@@ -8,9 +8,19 @@ use crate::deploy::{Failure, Plans, Progress, Release};
 use crate::local::services::{DeployJob, DeployRecords};
 
 impl Local {
-    /// Takes what the last run has stored. It must precede the first member state.
-    pub fn restore_deploys(&mut self, records: DeployRecords, now: Instant) {
-        self.services.restore_deploys(records, now);
+    /// Takes what the last run has stored. It must precede the first member state. `run` is a random number.
+    pub fn restore_deploys(&mut self, records: DeployRecords, run: u32, now: Instant) {
+        self.services.restore_deploys(records, run, now);
+    }
+
+    /// The ID of the run that the node must start with. `None` if no service has a `deploy` command.
+    pub fn deploy_run(&self) -> Option<u32> {
+        self.services.deploy_run()
+    }
+
+    /// Whether a stop of the agent would make a deploy fail.
+    pub fn runs_deploy_command(&self) -> bool {
+        self.services.runs_deploy_command()
     }
 
     /// `certainty` is that of the shared values.

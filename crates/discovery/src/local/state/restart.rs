@@ -56,6 +56,7 @@ impl Local {
             node_checks: HandedNodeChecks { checks, tag, tag_changes_in },
             services: self.services.handover(closed_at),
             layout,
+            deploy_run: self.services.deploy_run(),
         }
     }
 
@@ -69,7 +70,8 @@ impl Local {
         file: &Stored,
         now: Instant,
     ) {
-        let HandedLocal { tags, drain_reason, node_checks, services, layout } = handover;
+        let HandedLocal { tags, drain_reason, node_checks, services, layout, deploy_run } = handover;
+        self.services.continue_deploy_run(deploy_run);
         self.first_layout = layout;
         self.services.take_over_tag_checks(&config.checks, &node_checks.checks, now);
         self.failing_tag.take_over(

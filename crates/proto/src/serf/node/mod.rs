@@ -376,7 +376,7 @@ impl Node {
     /// # Errors
     /// [`Command::Query`] would fail with this error.
     #[doc(hidden)]
-    pub fn check_query(&self, query: &crate::serf::Query) -> Result<(), Failure> {
+    pub fn check_query(&self, query: &crate::serf::query::Query) -> Result<(), Failure> {
         self.layer.check_query(query)
     }
 

@@ -27,6 +27,6 @@ pub use record::Invitation;
 #[doc(hidden)]
 pub use record::{Intent, Record};
 #[doc(hidden)]
-pub use role::{PLAN_PREFIX, covers_name, covers_prefix, is_pattern};
+pub use role::{PLAN_PREFIX, covers_name, covers_prefix, is_pattern, is_spared};
 pub use role::{Right, Role};
 pub use status::{Status, VerifiedMember};

@@ -40,6 +40,11 @@ pub enum Right {
 /// one takes [`Right::Deploy`] instead of [`Right::Value`], and the deletion of a shorter prefix spares them.
 pub const PLAN_PREFIX: &str = "_serf_service/";
 
+/// Whether a change of all values under `prefix` leaves this one alone, because it is under [`PLAN_PREFIX`].
+pub fn is_spared(prefix: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> bool {
+    key.as_ref().starts_with(PLAN_PREFIX.as_bytes()) && !prefix.as_ref().starts_with(PLAN_PREFIX.as_bytes())
+}
+
 /// A name with rights. Cloning does not copy them.
 ///
 /// ```

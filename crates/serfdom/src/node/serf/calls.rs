@@ -8,7 +8,7 @@ use serfdom_discovery::maintenance::{
     self, AppliedWeight, ErrorKind, MaintenanceError, MemberDrain, MemberWeight, service_error,
 };
 #[cfg(feature = "trust")]
-use serfdom_proto::serf::trust::{Right, TrustError};
+use serfdom_proto::serf::trust::{Right, Role, TrustError};
 use serfdom_proto::serf::{Calls, META_MAX};
 use serfdom_proto::text::logged_name;
 
@@ -241,7 +241,7 @@ pub fn authorize_call(serf: &Serf, request: &Request, right: Option<Right>) -> R
 pub fn authorize_role(
     serf: &Serf,
     request: &Request,
-    check: impl FnOnce(&crate::trust::Role) -> Result<(), TrustError>,
+    check: impl FnOnce(&Role) -> Result<(), TrustError>,
 ) -> Result<(), TrustError> {
     let Some(Err(error)) = request.role.as_ref().map(check) else { return Ok(()) };
     serf.trust().record_refusal(request.from.clone(), error.clone());

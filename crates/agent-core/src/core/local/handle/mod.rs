@@ -113,6 +113,11 @@ impl LocalNode {
         self.shared.announcements.subscribe()
     }
 
+    /// See [`Local::runs_deploy_command`].
+    pub(crate) fn runs_deploy_command(&self) -> bool {
+        self.shared.read(Local::runs_deploy_command)
+    }
+
     /// Whether an alias check has its target on another node.
     pub fn has_remote_aliases(&self) -> bool {
         self.shared.read(Local::has_remote_aliases)

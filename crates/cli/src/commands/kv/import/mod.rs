@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use serde_json::json;
 use serfdom::proto::serf::state::RESTORE_FACTOR;
+use serfdom::proto::serf::trust::is_spared;
 use serfdom::text::quote;
 use serfdom_client::Client;
 use serfdom_client::remote::CallError;
@@ -118,7 +119,9 @@ async fn compare(agent: &Client, values: Vec<Value>, prefix: &str, replaces: boo
             format!("Error: {cause}, so -replace could miss keys; nothing was changed. {remedy}").into()
         );
     }
-    let current = values::list(agent, prefix).await.map_err(call_failed)?;
+    let mut current = values::list(agent, prefix).await.map_err(call_failed)?;
+    // Like the deletion of a prefix, -replace spares the versions and minimums of services.
+    current.retain(|old| !is_spared(prefix, &old.key) || values.iter().any(|new| new.key == old.key));
 
     let (used, factor) = match status {
         Some(status) => (Size { keys: status.keys, bytes: status.bytes }, RESTORE_FACTOR),

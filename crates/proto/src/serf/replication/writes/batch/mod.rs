@@ -22,7 +22,7 @@ use crate::serf::state::limits::{
 };
 use crate::serf::state::member_state::{MemberState, check_key};
 use crate::serf::state::write::{Operation, Write};
-use crate::serf::trust::PLAN_PREFIX;
+use crate::serf::trust::is_spared;
 use crate::swim::{CommandId, Name};
 use crate::vec_map::VecMap;
 
@@ -195,9 +195,7 @@ impl Batch {
         let written = self.values.values().filter(|entry| entry.key.as_bytes().starts_with(prefix));
         let stored =
             sets.values.store().with_prefix(prefix).filter(|entry| !self.values.contains_key(&entry.key));
-        let is_plan = |key: &[u8]| key.starts_with(PLAN_PREFIX.as_bytes());
-        let selected =
-            written.chain(stored).filter(|entry| is_plan(prefix) || !is_plan(entry.key.as_bytes()));
+        let selected = written.chain(stored).filter(|entry| !is_spared(prefix, entry.key.as_bytes()));
         let (live, deleted): (Vec<&Entry>, Vec<&Entry>) = selected.partition(|entry| entry.value.is_some());
 
         let deletion = |entry: &Entry| {
