@@ -82,7 +82,7 @@ def machine_that_was_off_catches_up(agent):
     agent.kill()
     until("the failure", lambda: "web-3" in run("serf members -status=failed"))
     output = run(as_printed("serf deploy web v18"))
-    assert as_printed("[3/3] web-3 skipped: the member is down, and catches up when it starts\n") in output, output
+    assert as_printed("[3/3] web-3 skipped: the member is down, and catches up at its next start\n") in output, output
     assert installed(3) == ["v18", "v18", "v17"]
 
     with no_request_lost("a machine catches up", 80):
