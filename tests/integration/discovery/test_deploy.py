@@ -120,7 +120,7 @@ def test_failure_on_the_second_server_stops_the_deploy_and_a_rollback_undoes_it(
         output = refusal(balancer, "deploy web v2")
         assert f"{second} failed" in output and "no space left" in output
         status = expect_status(rest[0], {("deploy-failed", second.name), UNFINISHED}, 2)
-        assert "serf deploy -rollback web" in status and "serf drain" not in status and "no space left" not in status
+        assert "serf deploy web v1" in status and "serf drain" not in status and "no space left" not in status
         assert in_rotation(balancer) == {first.name: "v2", **running(rest, "v1")}
         assert [state(balancer)[key] for key in ("version", "unfinished")] == ["v1", "v2"]
 
@@ -278,7 +278,7 @@ def test_new_machine_stays_out_and_tries_again_if_its_script_fails(cluster, flee
     new = fleet.add_server()
     broken = arrange("break", new, "v1")
     cluster.start([new])
-    assert "-rollback" not in expect_status(n1, {("deploy-failed", new.name)}, 2)
+    assert "go back" not in expect_status(n1, {("deploy-failed", new.name)}, 2)
     assert in_rotation(n1) == {n1.name: "v1"}
 
     broken.unlink()

@@ -147,9 +147,8 @@ def test_deploy_that_has_changed_nothing_does_not_advise_a_rollback(fleet):
     n1.command("deploy web v2")
     n1.command("services minimum web 1")
 
-    # A rollback would install v1.
     output = refusal(n1, "deploy -health-timeout=1s web v3")
-    assert "minimum" in output and "-rollback" not in output
+    assert "minimum" in output and "go back" not in output and "-rollback" not in output
 
 
 def test_minimum_stops_commands_in_scripts_unless_they_allow_an_outage(cluster, fleet):
