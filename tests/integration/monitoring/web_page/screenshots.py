@@ -50,14 +50,15 @@ def forty(page):
 
     def service(node, name):
         check = {"http": f"{health}/{node}/{name}", "every": "2s", "falls": 1}
-        return {"name": name, "port": ports[name], "tags": ["v2.4.1"], "meta": {"team": "shop"}, "checks": [check]}
+        return {"name": name, "port": ports[name], "tags": ["stable"], "meta": {"team": "shop"}, "checks": [check],
+                "deploy": {"run": "true", "drain_time": "1s"}}
 
     agents = {}
     for role, (count, names) in roles.items():
         for number in range(1, count + 1):
             node = f"{role}-{number}"
             start = behind_relay if node == "worker-4" else PageAgent
-            agents[node] = start(node, agents.get("lb-1"), profile="lan", encrypt_key=KEY,
+            agents[node] = start(node, agents.get("lb-1"), profile="lan", encrypt_key=KEY, data_dir=node,
                                  gossip={"suspicion_mult": 25, "suspicion_max_timeout_mult": 1},
                                  tags={"role": role, "zone": f"eu-{'abc'[number % 3]}"},
                                  services=[service(node, name) for name in names])
@@ -67,11 +68,14 @@ def forty(page):
         local.put(key, value.encode())
     page.open(local)
     page.shows(".counts", "40 healthy")
+    page.shows(".service", "web 17 of 17")
+    local.command("services minimum web 12")
+    local.command("deploy -at-a-time=5 web v2.4.1")
     time.sleep(FIRST_SIGHT_SECONDS)
     agents["web-7"].stop()
     page.shows(".counts", "1 failed")
     agents["web-12"].request("PUT v1/local/drain")
-    local.fire("deploy", b"v2.4.1")
+    local.fire("flush-cache", b"products")
     broken |= {"/web-3/web", "/api-5/api"}
     agents["worker-4"].process.send_signal(signal.SIGSTOP)
     page.shows(".counts", "1 unreachable 2 failing 1 drained")
