@@ -34,6 +34,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 7] = [
         &[
             ("services", "List, watch and register services"),
             ("containers", "Register Docker or Podman containers as services"),
+            ("deploy", "Roll out a version of a service"),
             ("drain", "Take a member or a service out of rotation, or put it back"),
             ("render", "Generate a file from a template and keep it up to date"),
             ("inventory", "Print the members as an Ansible inventory"),

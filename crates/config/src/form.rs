@@ -26,6 +26,7 @@ pub(crate) enum Form {
     /// Counts by selector.
     Needs,
     Checks,
+    Deploy,
 }
 
 impl Form {
@@ -53,6 +54,7 @@ impl Form {
             Self::Tags => r#"set an object whose values are in quotes, such as {"rack": "7"}"#,
             Self::Needs => r#"set an object of whole numbers, such as {"role=web": 2}"#,
             Self::Checks => r#"set a list of checks, such as [{"tcp": "localhost:8080"}]"#,
+            Self::Deploy => r#"set an object with the command, such as {"run": "sh /etc/serf/deploy.sh"}"#,
         }
     }
 
@@ -97,6 +99,7 @@ impl Form {
             (Self::Count, _) => value.as_u64().is_some_and(|count| u32::try_from(count).is_ok()),
             (Self::Switch, _) => value.is_boolean(),
             (Self::Checks, _) => value.is_array(),
+            (Self::Deploy, _) => value.is_object(),
             (Self::Ranged, _) => true,
             _ => false,
         };

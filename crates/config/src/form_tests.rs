@@ -235,6 +235,9 @@ fn samples(form: Form) -> (Vec<Value>, Vec<Value>) {
         Form::Texts => json!([[["a"]], ["a,b", [1], ["a "]]]),
         Form::Tags => json!([[{"A": "b"}, {"A": "b", "c": null}], ["a=b", {"a": 1}, {"a": "b "}]]),
         Form::Needs => json!([[{"a=b": 1}, {"a=b": 1.0}], [2, {"a=b": "1"}, {"a=b c=d": 1}]]),
+        Form::Deploy => {
+            json!([[{"timeout": "1s"}, {"Timeout": "1s ", "run": null}], ["sh a", {"timeout": 5}]])
+        }
         Form::Checks => json!([[[{"ttl": "1s"}], [{"TTL": "1s ", "tcp": null}]], [{"ttl": "1s"}]]),
     };
     serde_json::from_value(lists).expect("two lists")

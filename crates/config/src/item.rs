@@ -46,6 +46,14 @@ pub(crate) const SERVICE: Shape = Shape(&[
     ("tags", Form::Texts),
     ("meta", Form::Tags),
     ("checks", Form::Checks),
+    ("deploy", Form::Deploy),
+]);
+
+const DEPLOY: Shape = Shape(&[
+    ("run", Form::Text),
+    ("drain_time", Form::Duration),
+    ("timeout", Form::Duration),
+    ("health_timeout", Form::Duration),
 ]);
 
 const TEMPLATE: Shape = Shape(&[
@@ -76,6 +84,7 @@ const TOKEN: Shape = Shape(&[
     ("query", Form::Texts),
     ("value", Form::Texts),
     ("read_value", Form::Texts),
+    ("deploy", Form::Texts),
 ]);
 
 /// What is wrong with a key of an object, and what to do.
@@ -89,6 +98,8 @@ pub(crate) enum InvalidItem {
     Address { key: &'static str, source: InvalidIpv4 },
     #[error("checks[{index}]: {source}")]
     Check { index: usize, source: Box<Self> },
+    #[error("'deploy': {0}")]
+    Deploy(Box<Self>),
 }
 
 impl Shape {
@@ -120,6 +131,7 @@ impl Shape {
                 (Form::Checks, Some(Value::Array(checks))) => {
                     checks.iter_mut().try_for_each(|check| CHECK.normalize(check))?;
                 }
+                (Form::Deploy, Some(deploy)) => DEPLOY.normalize(deploy)?,
                 (_, Some(value)) => form.normalize(value),
                 (_, None) => {}
             }
@@ -146,6 +158,9 @@ impl Shape {
                             .validate(check)
                             .map_err(|error| InvalidItem::Check { index, source: error.into() })?;
                     }
+                }
+                (Form::Deploy, deploy) => {
+                    DEPLOY.validate(deploy).map_err(|error| InvalidItem::Deploy(error.into()))?
                 }
                 _ => {}
             }

@@ -106,7 +106,7 @@ def failure_is_reported_and_undone():
         assert "deploy-failed" in run("! serf status")
 
         os.remove("/run/web-2.full")
-        output = run(as_printed("serf deploy -rollback web"))
+        output = run(as_printed("serf deploy web v18"))
         assert output.startswith("[1/2] web-2 ok") and installed(3) == ["v18"] * 3, output
         until_all_serve(3)
 

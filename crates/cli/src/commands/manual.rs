@@ -166,7 +166,7 @@ Common to all commands:
 
 - **Flags** are written as `-name=value` or `-name value`, with one dash or two. Switches are written as `-name` or
   `-name=false`. Flags end at `--`, or at the first other argument. Only
-  `checks`, `doctor`, `drain`, `history`, `invite`, `kv`, `once`, `reload`, `render`, `revoke`, `services`, `token` and `trust` also take flags after arguments.
+  `checks`, `deploy`, `doctor`, `drain`, `history`, `invite`, `kv`, `once`, `reload`, `render`, `revoke`, `services`, `token` and `trust` also take flags after arguments.
 - **A misplaced flag** is refused, and the error shows the corrected line. If a payload looks like a flag, put `--` in
   front of it. [Some of HashiCorp's flags](hashicorp-serf.md#misplaced-and-repeated-flags) only get a note.
 - **A repeated flag** adds to its list if it is marked as repeatable. Otherwise the last value wins, so you can override

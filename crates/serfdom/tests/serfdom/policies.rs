@@ -198,7 +198,7 @@ fn all_policies_can_be_combined() {
 fn stopped_node_tells_a_panic_in_a_policy_from_a_shutdown() {
     on_both(async || {
         let merge = |members: &[Member]| {
-            assert!(members.is_empty(), "this policy panics");
+            assert!(members.iter().all(|member| member.name != "other"), "this policy panics");
             nobody_banned(members)
         };
         let policies = Policies { merge: Some(Arc::new(merge)), ..Policies::default() };

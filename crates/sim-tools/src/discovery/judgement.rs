@@ -1,12 +1,13 @@
 //! Compares each agent's list of problems with what is really wrong.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use serfdom_discovery::catalog::survey::Survey;
 use serfdom_discovery::problems::{Facts, Roles, assess};
 use serfdom_discovery::testing::formats::SECOND;
-use serfdom_sim::{Fault, Link, NodeIndex};
+use serfdom_sim::{Link, NodeIndex};
 
 use super::plant::Plant;
 use super::{Cluster, PROBLEMS_ARE_TRUE, Verdict, broken};
@@ -41,9 +42,12 @@ impl Cluster<'_> {
         self.recover()?;
 
         self.note(at, format_args!("receives no datagrams"));
-        self.sim.network.faults.insert(at, Fault { loss_in: 1.0, ..Fault::default() });
+        // Only datagrams are limited by the MTU.
+        let firewall = move |_, to, link| if to == at { Link { mtu: Some(0), ..link } } else { link };
+        self.sim.network.pair_link = Some(Arc::new(firewall));
         self.wait(20 * SECOND)?;
         self.check_problems(Some(Injected::BlockedUdp(at)))?;
+        self.sim.network.pair_link = None;
         self.recover()?;
 
         self.power_off(at);
