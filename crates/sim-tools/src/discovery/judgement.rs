@@ -81,7 +81,8 @@ impl Cluster<'_> {
         }
 
         facts.catalog = machine.agent.as_mut().expect("it runs").view.catalog();
-        facts.survey = Survey::of(&facts.catalog).into();
+        // The clients set weights at random, and `true_problems` can't tell which look like the rest of a canary.
+        facts.survey = Survey { leftover_weights: Default::default(), ..Survey::of(&facts.catalog) }.into();
         facts.affected = facts.survey.affected.clone();
 
         let live = facts.catalog.nodes().filter(|it| it.is_alive());

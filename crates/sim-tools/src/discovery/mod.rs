@@ -313,6 +313,7 @@ impl Cluster<'_> {
     /// What follows from the registrations, the applications and the admin's roles. It reads no view and no check.
     fn right_answer(&self) -> Answer {
         let mut answer = Answer::new();
+        let judge = self.machines.iter().position(|machine| machine.agent.is_some()).unwrap_or(ADMIN);
         for client in &self.clients {
             let (machine, name) = (&self.machines[client.at], self.sim.name(client.at));
             let Some(service) = machine.agent.as_ref().and_then(|agent| client.read(&agent.local)) else {
@@ -322,7 +323,7 @@ impl Cluster<'_> {
             let is_drained = service.is_drained
                 || self.sim.node(client.at).is_some_and(|node| node.tags().contains_key(DRAINED_TAG));
             let is_broken = machine.broken.contains(client.id) || machine.broken.contains("");
-            if !is_drained && !is_broken && self.allows(ADMIN, &name, client.id) {
+            if !is_drained && !is_broken && self.allows(judge, &name, client.id) {
                 answer.insert((name.to_string(), client.id.to_owned(), service.port, service.weight));
             }
         }
