@@ -253,26 +253,29 @@ impl Rollout<'_> {
 
         // A success is reported when its node is in service again, and a failure at once.
         let complete = async |node| {
-            let outcome = match reboot.as_ref() {
+            let mut outcome = match reboot.as_ref() {
                 Some(reboot) => reboot.outcome(agent, &execution, recovery, node).await,
                 None => execution.outcome(node).await,
             };
             let returned = if outcome.status == Status::Ok { recover(node).await } else { Ok(()) };
-            (node, outcome, returned)
+            if let Err(reason) = &returned {
+                outcome.fail(reason.to_string());
+            }
+            // The loop below must not wait for the connection, which one of the other futures may hold.
+            record(&recovery.agent().await, self.query, self.service.clone(), node, &outcome).await;
+            (node, outcome, returned.is_ok())
         };
         let mut running: FuturesUnordered<_> = batch.iter().map(complete).collect();
 
         let mut failed_handlers = Vec::new();
         let mut have_all_returned = true;
-        while let Some((node, mut outcome, returned)) = running.next().await {
-            if let Err(reason) = returned {
-                outcome.fail(reason.to_string());
+        while let Some((node, outcome, has_returned)) = running.next().await {
+            if !has_returned {
                 have_all_returned = false;
             } else if outcome.status == Status::Failed {
                 failed_handlers.push(node);
             }
             report.print(node, &outcome, start.elapsed(), out);
-            record(&recovery.agent().await, self.query, self.service.clone(), node, &outcome).await;
         }
         drop(running);
 
