@@ -340,6 +340,24 @@ def test_restart_of_the_agent_and_a_new_deploy_command_keep_the_instance_in_rota
     assert [machine.log().split("runs v1")[-1].count("out of rotation") for machine in (n1, n2)] == [0, 0]
 
 
+def test_neither_a_restart_nor_a_reload_puts_a_half_installed_instance_into_rotation(fleet):
+    n1, n2 = fleet.create(2)
+    hold = arrange("hold", n1, "v2")
+    deploy = launch(n2, "deploy web v2")
+    await_script(n1, "v2")
+    assert "would interrupt a deploy" in refusal(n1, "restart")
+
+    del n1.settings["services"][0]["deploy"]
+    assert n1.reload().returncode == 0
+    assert "no 'deploy' command" in finish(deploy, 1)
+    hold.unlink()
+    until("the end of the script", lambda: n1.read("installed"), "v2")
+    expect_to_stay(n2, in_rotation, {n2.name: "v1"})
+
+    n1.command("drain -service=web off")
+    expect([n2], in_rotation, {n1.name: None, n2.name: "v1"})
+
+
 @pytest.mark.upgrades
 @pytest.mark.builds(f".ci/released-program {RELEASE}")
 def test_released_agent_lists_no_instance_that_is_being_deployed(cluster, fleet):

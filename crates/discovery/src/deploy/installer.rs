@@ -144,9 +144,8 @@ impl Installer {
         self.phase != Phase::Running
     }
 
-    /// Whether a stop of the agent would make the deploy fail.
     pub(crate) fn is_installing(&self) -> bool {
-        matches!(self.phase, Phase::Installing | Phase::Checking { .. } | Phase::Storing)
+        matches!(self.phase, Phase::Draining | Phase::Installing | Phase::Checking { .. } | Phase::Storing)
     }
 
     /// Takes the instance out of rotation until it is known to have the right version.

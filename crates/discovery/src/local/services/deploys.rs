@@ -12,7 +12,7 @@ use super::running_check::{RunningCheck, any_fails};
 use crate::check::service::public_reason;
 use crate::definition::{Definition, NODE_ID};
 use crate::deploy::{
-    Deployment, Failure, Installer, META_KEY, Plans, Progress, Record, Release, Surroundings, Work,
+    Deployment, Failure, Installer, META_KEY, Plans, Progress, Record, Release, Stage, Surroundings, Work,
 };
 use crate::local::actions::Change;
 use crate::service::Service;
@@ -102,10 +102,21 @@ impl Deploys {
 
 impl Services {
     /// Follows a new or changed definition. `is_serving` is whether the node had a service with its ID before.
-    pub(super) fn configure_deploy(&mut self, definition: &Definition, is_serving: bool, now: Instant) {
+    /// Returns the reason for a drain if the setting is gone, and the instance may be half installed.
+    pub(super) fn configure_deploy(
+        &mut self,
+        definition: &Definition,
+        is_serving: bool,
+        now: Instant,
+    ) -> Option<String> {
         let (id, key) = (definition.id(), key_of(&definition.service));
         let former = self.deploys.instances.remove(id);
-        let Some(settings) = self.formats.deploy(definition) else { return };
+        let Some(settings) = self.formats.deploy(definition) else {
+            let Deployment { stage, release } = former?.installer.deployment();
+            let reason =
+                format!("'deploy' was removed before the deploy of {} had succeeded", release.version);
+            return matches!(stage, Stage::Deploying | Stage::Failed).then_some(reason);
+        };
 
         let instance = match former {
             Some(mut former) if former.key == key => {
@@ -121,6 +132,7 @@ impl Services {
             }
         };
         self.deploys.instances.insert(id.to_owned(), instance);
+        None
     }
 
     pub(in crate::local) fn restore_deploys(&mut self, records: DeployRecords, run: u32, now: Instant) {

@@ -18,7 +18,7 @@ impl Local {
         self.services.deploy_run()
     }
 
-    /// Whether a stop of the agent would make a deploy fail.
+    /// Whether a stop of the agent would interrupt a deploy.
     pub fn runs_deploy_command(&self) -> bool {
         self.services.runs_deploy_command()
     }
