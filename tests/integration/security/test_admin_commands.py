@@ -90,7 +90,12 @@ def interrupt(cluster, admin, command, is_due):
     """Kills the admin's agent as soon as the command has come so far."""
     with ThreadPoolExecutor(1) as pool:
         result = pool.submit(admin.attempt, command)
-        until(f"the progress of `serf {command}`", lambda: result.done() or bool(is_due()), interval=0.02)
+
+        # A command that has succeeded may have got its second copy from another member than the one that is watched.
+        def has_failed():
+            return result.done() and result.result().returncode != 0
+
+        until(f"the progress of `serf {command}`", lambda: has_failed() or bool(is_due()), interval=0.02)
         assert is_due(), result.result()
         cluster.stop([admin])
     return result.result()
