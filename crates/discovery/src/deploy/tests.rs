@@ -60,7 +60,7 @@ impl Bench {
     /// Returns the announcement after some seconds.
     fn after(&mut self, seconds: u32) -> String {
         for second in 0..=seconds {
-            self.now = self.now + SECOND * u32::from(second > 0);
+            self.now += SECOND * u32::from(second > 0);
             let around = Surroundings {
                 wanted: self.wanted.as_ref(),
                 certainty: self.certainty,
