@@ -20,6 +20,9 @@ SETTINGS = {"templates": [], "reconnect_interval": "1s", "retry_interval": "1s",
 RISKY_COMMAND = re.compile(r"`serf (kv (merge|discard|accept|forget|import|put)|trust (collect|adopt|role)|revoke|keys)\b")
 NOT_FOLLOWED = {
     "keys-locked": "It only says to repeat the command that was interrupted, which the operator has chosen before.",
+    "many-deletions": "It takes 125,000 deletions that the cluster can't forget, and its text states the risk of `kv forget`.",
+    "upgrade-needed": "It names `trust collect` only as the command that has to wait.",
+    "values-unknown": "It suggests `kv accept` only where no cluster exists yet, and the agent has no values to spread.",
     "refused": "It prints no complete command, because only the operator knows whether the sender is to be trusted.",
 }
 
@@ -413,15 +416,17 @@ def test_recovery_from_a_disk_that_is_older_than_the_backup_undoes_nothing(clust
 
 
 def test_each_risky_remedy_is_followed_here():
-    source = (ROOT / "crates/agent-core/src/problems/fault.rs").read_text()
-    source = re.sub(r"\\\n\s*", "", source)
-    for name, text in re.findall(r'const (\w+): &str =\s*"(.*)";', source):
+    files = sorted((ROOT / "crates/discovery/src/problems").glob("*.rs"))
+    source = re.sub(r"\\\n\s*", "", "".join(file.read_text() for file in files))
+    constants = dict(re.findall(r'const (\w+): &str =\s*"(.*)";', source))
+    for name, text in constants.items():
         source = source.replace(f"{{{name}}}", text)
 
-    string = r'"((?:[^"\\]|\\.)*)"'
-    rows = re.findall(rf': "([a-z-]+)",\s*{string},\s*{string};', source)
-    assert len(rows) == source.split("\nfaults! {")[1].count('";\n'), "a row of fault.rs has a form that this test can't read"
+    # A code is a text or a constant, and its rows end at the comment of the next one.
+    tables = "".join(re.findall(r"(?ms)^faults! \{$(.*?)^\}$", source))
+    kinds = re.findall(r'(?ms)^    (?:Error|Warning) ("?[\w-]+"?):(.*?)(?=^    ///|\Z)', tables)
+    assert sum(rows.count('";\n') for _, rows in kinds) == tables.count('";\n') > 0, "a row has a form that this test can't read"
 
-    risky = {code for code, _, remedy in rows if RISKY_COMMAND.search(remedy)}
+    risky = {constants.get(code, code.strip('"')) for code, rows in kinds if RISKY_COMMAND.search(rows)}
     followed = set(re.findall(r'advice\(\S+, "([a-z-]+)"', Path(__file__).read_text()))
     assert risky - followed == set(NOT_FOLLOWED), "follow the advice in a test, or give a reason in NOT_FOLLOWED"
