@@ -31,7 +31,7 @@ fn subcommand_help_shows_only_its_own_flags_and_examples() {
         ("-h kv get", "kv get", ""),
         ("kv -format=json -nosuch get --help", "kv get", ""),
         ("kv -dry-run import -h", "kv import", "copies dry-run replace"),
-        ("services weight -h", "services weight", "node where dry-run allow-outage"),
+        ("services weight -h", "services weight", "node where dry-run allow-outage cluster"),
         ("services -tag pass list weight -h", "services list", "tag local"),
     ] {
         let help = printed(line, 0);
@@ -52,7 +52,7 @@ fn help_without_a_known_subcommand_lists_them_all() {
         let help = printed(line, 0);
         assert_eq!(
             entries(&help, "Subcommands:").join(" "),
-            "list watch register deregister forget pass fail weight"
+            "list watch register deregister forget minimum pass fail weight"
         );
         assert!(help.contains("For pass and fail: "), "{line}: {help}");
     }

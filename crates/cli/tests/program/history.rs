@@ -330,7 +330,8 @@ fn bystander_lists_each_action_once_with_its_sender_also_after_its_restart() {
     reload(&b, &json!({"services": [{"name": "web", "prot": 80}]}));
     wait_action(&c, "b reload-rejected: rejected the new configuration");
     let mut expected = actions(&c);
-    assert_eq!(expected.len(), steps.len() + 1, "{expected:#?}");
+    // The rolling query adds the outcome on each of its two members.
+    assert_eq!(expected.len(), steps.len() + 3, "{expected:#?}");
 
     c.signal("-INT");
     c.exit_code();
@@ -338,7 +339,7 @@ fn bystander_lists_each_action_once_with_its_sender_also_after_its_restart() {
     c.start(&[]);
     c.join(&a);
     expected.push("a event: sent the event 'missed'".to_owned());
-    wait_action(&c, &expected[steps.len() + 1]);
+    wait_action(&c, &expected[steps.len() + 3]);
 
     let newcomer = Agent::started(Program::Ours, "d", &[]);
     newcomer.join(&a);
