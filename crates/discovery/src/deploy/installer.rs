@@ -1,7 +1,7 @@
 //! Takes one instance through a deploy: out of rotation, the script, the checks, and back.
 //!
-//! An instance that is in rotation only leaves it when `serf deploy` asks, or a whole site would restart at once after
-//! a partition. One that is out of rotation anyway installs the service's version by itself, before it returns.
+//! An instance that is in rotation only leaves it when `serf deploy` asks. Otherwise a whole site would restart at once
+//! after a partition. One that is out of rotation anyway installs the service's version by itself, before it returns.
 //!
 //! The disk is told that the deploy has failed *before* the script starts, and is corrected once the checks pass. So
 //! after a power failure, a half-installed version is never taken for a good one.

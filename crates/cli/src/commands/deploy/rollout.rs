@@ -129,7 +129,7 @@ impl Rollout<'_> {
         if let Some(later) = finished.await? {
             return Err(gave_way(&later));
         }
-        // A machine that has started a moment ago has still learnt the former version.
+        // A machine that started just before the version was stored has installed the former one.
         self.roll().await
     }
 
