@@ -1,4 +1,17 @@
-//! The states of the members. Each part of a state is one entry, whose value is a whole [`MemberState`].
+//! The state that each member publishes about itself, such as its services.
+//!
+//! A key in the key-value store can have many writers, but a member's state has only one writer: that member,
+//! its *owner*. A state has one or more numbered *parts*. Each part is one entry, whose value is a whole
+//! [`MemberState`], so a change to one part leaves the others alone.
+//!
+//! The owner is always right about itself. After a restart, its peers may still have an entry from its former
+//! run, with a higher stamp than its new one. The owner doesn't take that entry. It *refutes* it, by storing
+//! its current state again with a stamp above it.
+//!
+//! A state also needs no tombstone, because it follows the member list. While its owner is listed as gone,
+//! the state is hidden but kept, so a member that was declared failed by mistake gets it back without a
+//! transfer. Once the owner is no longer listed, the state is dropped, and this node takes no entry for that
+//! owner from its peers.
 
 pub(super) mod flags;
 mod parts;

@@ -1,4 +1,17 @@
-//! Gets the entries that gossip has not brought, and knows when that is done. It reads the sets, and changes none.
+//! Gets the entries that gossip has not brought, and knows when this node has caught up.
+//!
+//! A node can lack an entry for three reasons, and each has its own file. Gossip may have announced an entry
+//! that was too large for a datagram, so the node *fetches* it from the sender (`fetch.rs`). Gossip may have
+//! lost the entry altogether, which only shows when a peer's digest differs, so the node runs a *repair* to
+//! find and pull what it lacks (`repair.rs`). Or the node has just started, and has to *catch up* before it
+//! can trust what it has (`catch_up.rs`).
+//!
+//! This file connects the three, and decides when a different digest is worth a repair. Digests also differ
+//! while an ordinary change is still spreading, so a node pauses between repairs. It skips that pause when it
+//! needs the entries to catch up, or when the peer has forgotten deletions that this node may have missed
+//! (`values/floor.rs`).
+//!
+//! Nothing here changes an entry. The caller merges each page of entries that arrives.
 
 pub(super) mod catch_up;
 mod fetch;

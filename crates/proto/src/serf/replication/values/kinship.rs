@@ -185,7 +185,8 @@ impl Kinship {
         mem::take(&mut self.has_news)
     }
 
-    /// Compares the ID in a message about values, and takes it over if it wins. Returns whether to exchange values.
+    /// Compares this node's cluster ID with the one in a peer's message, and takes the peer's ID if it wins.
+    /// Returns whether to exchange values with that peer. `meeting.rs` has an example of each outcome.
     pub(super) fn meet(&mut self, cx: &mut Context, table: &Table, header: &Header<'_>) -> bool {
         let Lineage { cluster, is_settled, .. } = self.lineage;
         let own = Side { cluster, is_settled, is_shared: self.is_shared(), rivals: self.rivals() };

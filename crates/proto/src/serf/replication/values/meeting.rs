@@ -1,7 +1,31 @@
-//! Decides whose cluster ID survives when two nodes meet, and so whose values do. `kinship.rs` explains the IDs.
+//! Decides whose cluster ID survives when two nodes meet, and so whether they exchange values.
 //!
-//! No outcome drops a value. Two nodes either exchange all their values, or none until something changes. The tests at
-//! the end have an example of each outcome.
+//! A new machine should take the ID of the cluster that it joins, but two established clusters must never mix
+//! by accident. `kinship.rs` explains the IDs. Each node decides for itself, from what both say about their
+//! own ID. No outcome drops a value: the two nodes either exchange all their values, or none until something
+//! changes.
+//!
+//! Say that production has five members and the settled ID 20, and staging has the settled ID 10. Here is an
+//! example of each outcome, and the tests at the end have more:
+//!
+//! - `SameCluster`: a production machine restarts, and meets another one. Both have the ID 20, so they
+//!   exchange values.
+//! - `PeerLeads`: a new machine writes a key before it joins, which gives it the provisional ID 5. When it
+//!   meets production, it takes the ID 20, because a settled ID beats a provisional one. It keeps its key.
+//!   Between two provisional IDs, the lower one would win.
+//! - `PeerFollows`: the production machine sees the same meeting from the other side. It keeps its ID and
+//!   exchanges values, because the new machine is going to give way.
+//! - `TwoClusters`: a staging machine joins production by mistake. Both IDs are settled, so each side keeps
+//!   its own values until an operator merges them or discards one side.
+//! - `PeerMayBeWrong`: a new machine meets that staging machine, which reports that at least two thirds of
+//!   the members have another ID. The new machine doesn't take the ID 10, even if the staging machine is its
+//!   seed. It takes the ID 20 when it meets a production machine.
+//! - `OwnMayBeWrong`: the staging machine sees the same meeting from the other side. It knows that it is
+//!   outnumbered, so it exchanges no values with the new machine.
+//! - `StrayDisk`: three new machines have caught up with each other, and share the provisional ID 30. Then a
+//!   fourth starts from an old staging disk, and hasn't caught up with anyone. Its settled ID would normally
+//!   win, and spread the old values through a running cluster. So both sides keep their IDs, and exchange
+//!   nothing.
 
 /// What a node says about its cluster ID.
 #[derive(Debug, Clone, Copy, Default)]
