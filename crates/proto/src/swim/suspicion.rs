@@ -1,6 +1,15 @@
-//! The suspicion timeout, which shrinks with each confirmation (local health aware suspicion in the Lifeguard paper).
+//! Decides how long a suspected member has to show that it is alive.
 //!
-//! A suspected member is declared dead after `max`. `k` independent confirmations shorten that, step by step, to `min`.
+//! A missed probe may be the fault of the member, or of the node that probed it. A short timeout would let
+//! one slow node declare healthy members dead, and a long one would delay every real failure. So the timeout
+//! starts long, at `max`, and shrinks whenever another node *confirms* the suspicion with an accusation of
+//! its own. After `k` confirmations it is down to `min`. A dead member soon has several accusers, while a
+//! slow node stays alone with its accusation. The Lifeguard paper calls this local health aware suspicion.
+//!
+//! Two rules come on top of that. If this node has *evidence* that the process is gone, because its host
+//! refuses connections, the suspicion ends as soon as enough peers have confirmed it, without waiting for
+//! `min`. Without evidence, gossip may just have lost the member's refutation, so this node sends the member
+//! a few *last calls* before the timeout. Each is an accusation that goes straight to the member.
 
 use alloc::vec;
 use alloc::vec::Vec;

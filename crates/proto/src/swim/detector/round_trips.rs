@@ -1,4 +1,14 @@
-//! Measured round-trip times. The waits of the failure detector follow them.
+//! Measures round-trip times, so that the failure detector waits about as long as each member needs.
+//!
+//! No fixed wait suits both a member in the same rack and one behind a slow link. So this node remembers how
+//! long each member took to answer, and calls an ack late after twice that time, within limits. In a large
+//! cluster it can take minutes to probe every member, so the times of a member's site stand in until the
+//! member has its own.
+//!
+//! Normally the probe timeout is the upper limit. If a path is slower than that, all its acks come late, so
+//! late acks are measured too, and can extend the wait beyond the timeout. But a stall looks just like a slow
+//! path, and must not delay the detection of a later failure. So only the shorter of the last two times
+//! extends a wait, and a rise is ignored as far as this node's own late timers can explain it.
 
 use core::time::Duration;
 

@@ -1,4 +1,18 @@
-//! Gossip rounds, and broadcasts that are piggybacked on pings and acks.
+//! Decides when gossip is sent, and fills each datagram from the queues.
+//!
+//! Much of the cost of gossip is per datagram, so the aim is to spread news at once, but in few datagrams. A
+//! queued message can leave in three ways:
+//!
+//! - An *urgent round* sends new messages to a few chosen members (`route.rs`). It starts at once on an idle
+//!   node, and is paced on a busy one (`pacing.rs`).
+//! - Pings and acks leave anyway, so messages are *piggybacked* in their spare room. That is how a message
+//!   usually makes its later transmissions, the *repairs*, which make up for lost datagrams.
+//! - A *repair round* sends those repairs in datagrams of their own, once in each gossip interval. It only
+//!   runs if they would fill more than a datagram, or if probes are too rare to carry them.
+//!
+//! There are several queues: one for changes of members, one in the layer above, and one for each kind of
+//! message that only some members can read. A member that several queues choose in the same round gets a
+//! single datagram, and the queues share its room (`fair_share.rs`).
 
 use alloc::vec::{IntoIter, Vec};
 use core::{array, iter};

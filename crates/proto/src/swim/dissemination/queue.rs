@@ -1,14 +1,25 @@
-//! The broadcast queue: each message is sent a limited number of times. The gossip layer uses it, and so does
-//! the layer above for its own messages.
+//! The broadcast queue, which decides what goes into the next datagram, and when a message has been sent
+//! often enough.
 //!
-//! A new message is urgent until it has travelled on each of its [lanes](Lane), or until other recipients have got
-//! [`urgent_transmissions`] of it. The remaining transmissions repair losses.
+//! Gossip has no acknowledgement from the whole cluster, so each node passes a message on a limited number of
+//! times, and then drops it. The gossip layer queues its messages here, and the layer above uses the same
+//! type for its own.
 //!
-//! A message is not sent back to the peer it came from, except as an echo, nor piggybacked twice in a row to the same peer.
-//! Skipped sends do not count as transmissions. If no other peer is left, the message is finished.
+//! A message goes through two phases. At first it is *urgent*, and should spread as fast as possible. An
+//! urgent round has a few recipients, and the place of each in that round is a [lane](Lane). Datagrams can be
+//! full, so a message remembers the lanes on which it has travelled, and the next round sends it on the rest.
+//! It stays urgent until it has been on each of its lanes, or until other recipients have got
+//! [`urgent_transmissions`] of it. Its remaining transmissions are *repairs*: they make up for lost
+//! datagrams, and come after all urgent messages.
 //!
-//! A message may have a subject: a newer message of the same subject replaces it. It may also have a waiter:
-//! a command that completes when the urgent transmissions are done.
+//! A transmission is wasted on a peer that already has the message. So a message isn't piggybacked twice in a
+//! row to the same peer, and only goes back to the peer that it came from as an *echo*, which shows that it
+//! has arrived (`repeats.rs`). Skipped sends don't count as transmissions. If no other peer is left, the
+//! message is finished.
+//!
+//! A message may have a *subject*, such as the member that it is about, and a newer message with that subject
+//! replaces it. It may also have a *waiter*, which is a command that completes when the urgent transmissions
+//! are done.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -1,4 +1,16 @@
-//! The merge of a full state. It has several [steps](super::steps), between which the node may do other work.
+//! Merges the full state of a peer, which is its whole member list and the state of the layer above.
+//!
+//! In a *push/pull*, two nodes send each other their full states over a stream, to join or to make up for
+//! lost gossip. The *client* dials and sends its state, and the *server* replies with its own. Each then
+//! treats every record in the other's list as a claim that gossip might have brought, with one exception: a
+//! member that the peer lists as dead only becomes suspect here. The peer may have been cut off, so the
+//! member gets a chance to refute that.
+//!
+//! A list can have thousands of records, and a node that answered no pings while it merged them would be
+//! suspected itself. So a merge is divided into [steps](super::steps), between which the node may do other
+//! work. A server first builds its reply, so that it doesn't send the client's own records back. Both sides
+//! then check the state, apply its claims in batches, and pass the rest to the layer above. A state that
+//! fails the check changes nothing.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

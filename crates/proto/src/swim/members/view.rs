@@ -1,4 +1,14 @@
-//! Rules for claims that a node is alive, suspect or dead.
+//! Decides which claims to believe: that a node is alive, suspect or dead.
+//!
+//! Gossip delivers claims late, twice and in any order, so an old "web-1 is suspect" can arrive after web-1
+//! has shown that it is alive. To tell which is newer without a clock, each claim carries an *incarnation*, a
+//! counter that only the node in question raises. An accusation wins against an `alive` claim of the same
+//! incarnation, and loses against a higher one.
+//!
+//! Say that web-1 is alive at incarnation 4, and a peer suspects it. The accusation carries the 4, so the
+//! others accept it. When it reaches web-1, web-1 *refutes* it by announcing that it is alive at 5. That ends
+//! the suspicion wherever it arrives, and any copy of the accusation that is still travelling is now
+//! outdated. If no refutation comes in time, web-1 is declared dead (`swim/suspicion.rs`).
 //!
 //! ```text
 //!              suspect(i ≥ known)                timeout, or dead(i ≥ known)
@@ -10,8 +20,7 @@
 //! ```
 //!
 //! `i` is the incarnation of a claim. A `dead` claim that names the node itself as its author means that the
-//! node left. Only a node itself raises its incarnation, and it refutes every wrong claim about itself.
-//! Incarnations are compared before anything is allocated, so outdated claims are cheap.
+//! node left. Incarnations are compared before anything is allocated, so outdated claims are cheap.
 
 use alloc::string::String;
 use alloc::sync::Arc;

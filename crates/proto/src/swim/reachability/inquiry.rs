@@ -1,10 +1,16 @@
-//! Inquiries. This node pings and dials a silent member, and asks the member's observers to do the same.
+//! Finds out whether a silent member is unreachable for other nodes too, or only for this one.
 //!
-//! Any ack or connection ends an inquiry. Nacks of half of the observers confirm it. So a node that is cut off
-//! accuses no member, and neither do a few nodes behind one bad link.
+//! Silence alone doesn't show which end of a link is broken. So in an *inquiry*, this node pings and dials
+//! the member, and asks the member's *observers* to do the same. Those are the next few members after it in
+//! the ring. An observer that can't reach the member says so with a *nack*.
 //!
-//! The observers of a member are in its site, and may have lost power with it. So an inquiry in the own site also asks
-//! *substitutes* in other sites. They only relay a ping, so any observer that reaches the member answers first.
+//! Any ack or connection ends the inquiry, and the member only counts as unreachable once half of the
+//! observers have sent a nack. A node that is cut off receives no nacks, so it accuses nobody. Neither do a
+//! few nodes behind one bad link.
+//!
+//! The observers of a member are in its site, and may have lost power with it. So an inquiry in this node's
+//! own site also asks *substitutes* in other sites. They only relay a ping, so any observer that reaches the
+//! member answers first.
 
 use alloc::vec::Vec;
 use core::time::Duration;
