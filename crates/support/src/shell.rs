@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::pending;
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::sync::OnceLock;
@@ -14,7 +14,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::{sleep, timeout};
 
 use crate::platform::process::{
-    OwnedPipe, ProcessTree, SHELL, direct, shell, signal_description, with_arguments,
+    OwnedPipe, ProcessTree, SHELL, direct, shell, shell_with_lifeline, signal_description, with_arguments,
 };
 use crate::platform::reaper::Reservation;
 use crate::task::{self, unblock};
@@ -70,15 +70,21 @@ pub async fn run(script: &str, file: Option<&Path>, limit: Duration) -> Result<(
     run_command(command, SHELL, limit).await
 }
 
-/// Like [`run`], with further environment variables. The error comes with the last lines of the output.
+/// Like [`run`], with further environment variables, for a script that must never run twice at once. So it also ends if
+/// this process is killed. The error comes with the last lines of the output.
 pub async fn run_with(
     script: &str,
     variables: &[(&str, String)],
     limit: Duration,
 ) -> Result<(), (CommandError, String)> {
-    let mut command = shell(script);
+    let (lifeline, mut own_end) = io::pipe().map_err(|error| (error.into(), String::new()))?;
+    let mut command = shell_with_lifeline(script, lifeline);
     command.envs(variables.iter().cloned());
-    run_to_end(command, SHELL, limit).await
+    let result = run_to_end(command, SHELL, limit).await;
+
+    // This spares the daemons that the script has started. It fails if the watcher has been killed.
+    let _ = own_end.write_all(b"\n");
+    result
 }
 
 /// Like [`run`], for a program and its arguments. No shell interprets them.
@@ -161,7 +167,8 @@ impl CommandError {
     }
 }
 
-async fn run_command(command: Command, name: &str, limit: Duration) -> Result<(), CommandError> {
+async fn run_command(mut command: Command, name: &str, limit: Duration) -> Result<(), CommandError> {
+    command.stdin(Stdio::null());
     run_to_end(command, name, limit).await.map_err(|(cause, output)| match cause {
         CommandError::Exit(_) => with_output(cause, &output),
         _ => cause,
@@ -170,8 +177,7 @@ async fn run_command(command: Command, name: &str, limit: Duration) -> Result<()
 
 async fn run_to_end(command: Command, name: &str, limit: Duration) -> Result<(), (CommandError, String)> {
     let tree = ProcessTree::default();
-    let setup = |command: &mut Command| tree.prepare(command.stdin(Stdio::null()));
-    let (leader, mut output, _reservation) = spawn_command(command, setup)
+    let (leader, mut output, _reservation) = spawn_command(command, |command| tree.prepare(command))
         .map_err(|source| (CommandError::Start { name: name.to_owned(), source }, String::new()))?;
     let mut group = KillOnDrop::new(tree, leader);
 

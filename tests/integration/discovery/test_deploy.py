@@ -167,7 +167,7 @@ def test_power_failure_of_all_machines_leaves_the_half_installed_server_out(clus
     await_script(halfway, "v2")
     deploy.kill()
     finish(deploy, -signal.SIGKILL)
-    fleet.power_off(cluster.machines)
+    cluster.power_off(cluster.machines)
     hold.unlink()
 
     cluster.start(cluster.machines)
@@ -356,6 +356,56 @@ def test_neither_a_restart_nor_a_reload_puts_a_half_installed_instance_into_rota
 
     n1.command("drain -service=web off")
     expect([n2], in_rotation, {n1.name: None, n2.name: "v1"})
+
+
+@pytest.mark.parametrize("how", ["reboot", "restart"])
+def test_failed_instance_that_starts_without_its_deploy_command_stays_out_until_its_drain_ends(cluster, fleet, how):
+    def start_again():
+        if how == "reboot":
+            cluster.reboot([n1])
+        else:
+            n1.write_config()
+            n1.command("restart")
+
+    n1, n2 = fleet.create(2)
+    arrange("break", n1, "v2")
+    refusal(n2, "deploy web v2")
+    write(f"{n1}/installed", "half")
+
+    del n1.settings["services"][0]["deploy"]
+    start_again()
+    until("the drain", lambda: "'deploy' was removed" in n2.http("GET", "/v1/services/web").body)
+    expect_to_stay(n2, in_rotation, {n2.name: "v1"})
+
+    n1.command("drain -service=web off")
+    start_again()
+    expect([n1, n2], in_rotation, {n1.name: None, n2.name: "v1"})
+
+
+def is_running(pid):
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+
+
+def test_script_ends_with_a_killed_agent_but_the_daemon_of_a_finished_script_does_not(cluster, fleet):
+    fleet.deploy["run"] = 'sleep 600 & echo $! > "daemon-$SERF_DEPLOY_VERSION"' + fleet.deploy["run"]
+    n1, n2 = fleet.create(2)
+    arrange("hold", n1, "v2")
+    deploy = launch(n2, "deploy -health-timeout=1s web v2")
+    await_script(n1, "v2")
+
+    cluster.stop([n1], signal.SIGKILL)
+    until("the end of the script", lambda: [is_running(int(n1.read(name))) for name in ("script.pid", "daemon-v2")], [False, False])
+    finish(deploy, 1)
+    assert is_running(int(n1.read("daemon-v1")))
+
+
+def test_script_can_wait_for_its_own_jobs_and_has_no_input(fleet):
+    fleet.deploy |= {"run": "true & wait; cat" + fleet.deploy["run"], "timeout": "20s"}
+    [n1] = fleet.create(1)
+    assert n1.read("installed") == "v1"
 
 
 @pytest.mark.upgrades

@@ -2,12 +2,10 @@
 
 import http.client
 import json
-import os
 import shlex
-import signal
 import subprocess
 import threading
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -111,14 +109,6 @@ class Fleet(ExitStack):
             expect(self.cluster.machines, in_rotation, running(servers, version))
             expect(self.cluster.machines, version_of_service, version)
         return servers
-
-    def power_off(self, machines):
-        """A script that is being held up ends with its machine."""
-        self.cluster.power_off(machines)
-        for machine in machines:
-            if list(Path(machine.name).glob("hold-*")):
-                with suppress(ProcessLookupError):
-                    os.kill(int(machine.read("script.pid")), signal.SIGKILL)
 
 
 class Traffic:

@@ -54,8 +54,7 @@ impl Deployment {
 
         let Some(version) = words.next() else { return Some(Self { stage, release: Release::default() }) };
         check_version(version).ok()?;
-        // No clock gives an order in the upper half of the range.
-        let order = words.next()?.parse::<i64>().ok()?.try_into().ok()?;
+        let order = words.next()?.parse().ok()?;
         Some(Self { stage, release: Release { version: version.to_owned(), order } })
     }
 

@@ -33,7 +33,7 @@ pub struct Settings {
 }
 
 /// What the disk has about an instance.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Record {
     pub version: String,
     pub order: u64,

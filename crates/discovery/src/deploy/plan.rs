@@ -9,6 +9,9 @@ use serfdom_proto::vec_map::VecMap;
 pub(super) const VERSION_MAX: usize = 128;
 /// The format of the value that has a service's version. Later releases only add fields.
 const FORMAT: u32 = 1;
+/// How far a deploy's order may be ahead of its clock: 10,000 years in microseconds. Without a limit, one member that
+/// announces the highest order would pass it on to all instances, and no later deploy could beat it.
+const LEAD_MAX: u64 = 10_000 * 366 * 86_400_000_000;
 
 /// By the name of the service, in lower case.
 pub type Plans = VecMap<String, Plan>;
@@ -107,7 +110,7 @@ impl Plan {
     /// The release for a new deploy. `now` is in microseconds since 1970, and orders deploys that can't see each other.
     pub fn begin(&self, version: &str, announced: &[&Release], now: u64) -> Release {
         let after_latest = self.latest(announced).map_or(1, |latest| latest.order.saturating_add(1));
-        Release { version: version.to_owned(), order: now.max(after_latest) }
+        Release { version: version.to_owned(), order: after_latest.clamp(now, now.saturating_add(LEAD_MAX)) }
     }
 
     /// The release of the latest deploy, whether it has finished or not.

@@ -222,5 +222,17 @@ fn version_is_one_harmless_word() {
     for invalid in ["", "-rf", "..", "a b", "a/b", "$x", "a;b", "v\u{e9}", &"1".repeat(129)] {
         assert!(check_version(invalid).is_err(), "{invalid}");
     }
-    assert_eq!(Deployment::parse(&format!("running v1 {}", u64::MAX)), None);
+    assert_eq!(Deployment::parse("running v1 -1"), None);
+}
+
+#[test]
+fn member_with_an_absurd_order_does_not_block_deploys_once_it_is_gone() {
+    let plan = Plan::default();
+    for order in [i64::MAX as u64, u64::MAX - 1, u64::MAX] {
+        let beside_it = plan.begin("v2", &[&release("v1", order)], 100);
+        let announced =
+            Deployment::parse(&format!("running v2 {}", beside_it.order)).expect("it is readable");
+
+        assert!(beside_it.yields_to(&plan.begin("v0", &[&announced.release], 101)), "{order}");
+    }
 }

@@ -56,6 +56,13 @@ pub mod process {
         command
     }
 
+    /// `cmd` can't watch a pipe, so the script outlives an agent that is killed.
+    pub fn shell_with_lifeline(script: &str, _: io::PipeReader) -> Command {
+        let mut command = shell(script);
+        command.stdin(std::process::Stdio::null());
+        command
+    }
+
     pub fn shell(script: &str) -> Command {
         let mut command = Command::new(SHELL);
         // `cmd` does not understand escaped quotes. With /S it removes the outer quotes and keeps all others.

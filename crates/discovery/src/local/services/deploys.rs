@@ -12,7 +12,7 @@ use super::running_check::{RunningCheck, any_fails};
 use crate::check::service::public_reason;
 use crate::definition::{Definition, NODE_ID};
 use crate::deploy::{
-    Deployment, Failure, Installer, META_KEY, Plans, Progress, Record, Release, Stage, Surroundings, Work,
+    Deployment, Failure, Installer, META_KEY, Plans, Progress, Record, Release, Surroundings, Work,
 };
 use crate::local::actions::Change;
 use crate::service::Service;
@@ -102,21 +102,10 @@ impl Deploys {
 
 impl Services {
     /// Follows a new or changed definition. `is_serving` is whether the node had a service with its ID before.
-    /// Returns the reason for a drain if the setting is gone, and the instance may be half installed.
-    pub(super) fn configure_deploy(
-        &mut self,
-        definition: &Definition,
-        is_serving: bool,
-        now: Instant,
-    ) -> Option<String> {
+    pub(super) fn configure_deploy(&mut self, definition: &Definition, is_serving: bool, now: Instant) {
         let (id, key) = (definition.id(), key_of(&definition.service));
         let former = self.deploys.instances.remove(id);
-        let Some(settings) = self.formats.deploy(definition) else {
-            let Deployment { stage, release } = former?.installer.deployment();
-            let reason =
-                format!("'deploy' was removed before the deploy of {} had succeeded", release.version);
-            return matches!(stage, Stage::Deploying | Stage::Failed).then_some(reason);
-        };
+        let Some(settings) = self.formats.deploy(definition) else { return };
 
         let instance = match former {
             Some(mut former) if former.key == key => {
@@ -132,7 +121,24 @@ impl Services {
             }
         };
         self.deploys.instances.insert(id.to_owned(), instance);
-        None
+    }
+
+    /// If a service has lost its `deploy` setting while it may be half installed, an ordinary drain takes over from the
+    /// record of the failure. Unlike that record, the operator can end it without a deploy.
+    pub(super) fn drain_if_abandoned(&mut self, id: &str) {
+        let service = &self.entries[id].definition.service;
+        let Deploys { instances, records, jobs, .. } = &mut self.deploys;
+        let is_abandoned = |record: &&mut Record| record.error.is_some() && instances.get(id).is_none();
+        let Some(record) = records.get_mut(&key_of(service)).filter(is_abandoned) else { return };
+
+        let Record { version, .. } = mem::take(record);
+        jobs.push(DeployJob {
+            service: service.clone(),
+            work: Work { record: record.clone(), script: None },
+        });
+        let reason = format!("'deploy' was removed before the deploy of {version} had succeeded");
+        // The service exists, so this can't fail.
+        let _ = self.set_drain(id, true, &reason);
     }
 
     pub(in crate::local) fn restore_deploys(&mut self, records: DeployRecords, run: u32, now: Instant) {
@@ -143,6 +149,10 @@ impl Services {
             }
         }
         self.deploys.records = records;
+
+        for id in Vec::from_iter(self.entries.iter().map(|entry| entry.definition.id().to_owned())) {
+            self.drain_if_abandoned(&id);
+        }
     }
 
     pub(in crate::local) fn deploy_run(&self) -> Option<u32> {

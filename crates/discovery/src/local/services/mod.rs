@@ -428,7 +428,7 @@ impl Services {
     /// Adds a service whose ID is free. It takes over what still applies of `previous`.
     fn insert_after(&mut self, definition: Definition, previous: Option<Detached>, now: Instant) {
         let id = definition.id().to_owned();
-        let drain_reason = self.configure_deploy(&definition, previous.is_some(), now);
+        self.configure_deploy(&definition, previous.is_some(), now);
         self.events.push(Event::Omitted(Omission::Service(id.clone()), None));
         if !definition.added.is_empty() {
             self.events.push(Event::Omitted(Omission::Checks(id.clone()), None));
@@ -460,10 +460,7 @@ impl Services {
         self.checks.replace_defined(&id, checks);
         self.effects.announce_service(&id, Change::Status);
         self.list_checks(&id);
-        if let Some(reason) = drain_reason {
-            // The service exists, so this can't fail.
-            let _ = self.set_drain(&id, true, &reason);
-        }
+        self.drain_if_abandoned(&id);
     }
 
     fn detach(&mut self, id: &str) -> Option<Detached> {
