@@ -1,9 +1,13 @@
 //! What a command does when it would probably reach more machines than were meant.
 
+use serfdom_client::remote::health::HealthStatus;
 use serfdom_client::remote::services::{InstanceDocument, Selection, list};
 use serfdom_client::remote::{CallError, if_supported};
 
 use super::*;
+
+/// By the name of the service, in lower case.
+pub(super) type Minimums = BTreeMap<String, usize>;
 
 /// Stops a person, who can simply repeat the command. A script may rely on what it has always done, so it only gets a
 /// warning. `way_out` is a sentence.
@@ -15,26 +19,35 @@ pub(super) fn stop_or_warn(doubt: &str, way_out: &str, out: &Output) -> Result {
     Ok(())
 }
 
-/// The services that would lose their last available instance if the ones that `is_taken` selects left the rotation.
-pub(super) fn emptied_services(
-    instances: &[InstanceDocument],
-    is_taken: impl Fn(&InstanceDocument) -> bool,
-) -> Vec<String> {
-    let (taken, others): (Vec<_>, Vec<_>) =
-        instances.iter().filter(|it| it.available).partition(|it| is_taken(it));
-
-    let mut names: Vec<String> = Vec::new();
-    for InstanceDocument { name, .. } in taken {
-        let mut known = others.iter().map(|other| &other.name).chain(&names);
-        if !known.any(|other| other.eq_ignore_ascii_case(name)) {
-            names.push(name.clone());
-        }
-    }
-    names
+/// Whether an instance can stand in for one that is taken out. Service discovery may still publish an unreachable one.
+pub(super) fn is_spare(instance: &InstanceDocument) -> bool {
+    instance.available && instance.status() != Some(HealthStatus::Unreachable)
 }
 
-/// The minimums by the name of their service. An older agent has none.
-pub(super) async fn minimums(agent: &Client) -> Result<BTreeMap<String, usize>, CallError> {
+/// The number of spare instances that drains, weights and deploys must leave a service.
+pub(super) fn spares_needed(service: &str, minimums: &Minimums) -> usize {
+    minimums.get(service).map_or(1, |minimum| 1.max(*minimum))
+}
+
+/// The services that would keep too few spares without the instances that `is_taken` selects, each with that number.
+pub(super) fn shortfalls(
+    instances: &[InstanceDocument],
+    minimums: &Minimums,
+    is_taken: impl Fn(&InstanceDocument) -> bool,
+) -> BTreeMap<String, usize> {
+    let (taken, others): (Vec<_>, Vec<_>) = instances.iter().partition(|it| is_taken(it));
+
+    let mut left = BTreeMap::new();
+    left.extend(taken.iter().filter(|it| it.available).map(|it| (it.name.to_ascii_lowercase(), 0)));
+    for spare in others.into_iter().filter(|it| is_spare(it)) {
+        left.entry(spare.name.to_ascii_lowercase()).and_modify(|count| *count += 1);
+    }
+    left.retain(|name, count| *count < spares_needed(name, minimums));
+    left
+}
+
+/// An older agent has none.
+pub(super) async fn minimums(agent: &Client) -> Result<Minimums, CallError> {
     let services = if_supported(list(agent, &Selection::default()).await)?.unwrap_or_default();
     Ok(services.into_iter().filter_map(|service| Some((service.name, service.minimum?))).collect())
 }
@@ -46,18 +59,14 @@ pub(super) async fn require_minimums(
     instances: &[InstanceDocument],
     is_taken: impl Fn(&InstanceDocument) -> bool,
 ) -> Result {
-    let (taken, others): (Vec<_>, Vec<_>) =
-        instances.iter().filter(|it| it.available).partition(|it| is_taken(it));
     let local = node_name(agent).await?.to_string();
-    if taken.iter().all(|instance| instance.node == local) {
+    if instances.iter().all(|it| it.node == local || !it.available || !is_taken(it)) {
         return Ok(());
     }
 
-    for (name, minimum) in services::request("Error retrieving the minimums", minimums(agent)).await? {
-        let count =
-            |list: &[&InstanceDocument]| list.iter().filter(|it| it.name.eq_ignore_ascii_case(&name)).count();
-        let left = count(&others);
-        if left < minimum && count(&taken) > 0 {
+    let minimums = services::request("Error retrieving the minimums", minimums(agent)).await?;
+    for (name, left) in shortfalls(instances, &minimums, is_taken) {
+        if let Some(minimum) = minimums.get(&name) {
             return Err(escape_control(format!(
                 "Error: the service '{name}' would have {left} available instance(s), and its minimum is {minimum}. \
                  Make another one available first, or add -allow-outage"
@@ -66,4 +75,32 @@ pub(super) async fn require_minimums(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_reachable_and_available_instance_is_a_spare() {
+        let instance = |node: &str, name: &str, status: &str| {
+            let mut instance = InstanceDocument::default();
+            (instance.node, instance.name, instance.status) = (node.into(), name.into(), status.into());
+            instance.available = status != "failing";
+            instance
+        };
+        let without_a = |other, minimums: Minimums| {
+            let all = [
+                instance("a", "web", "passing"),
+                instance("b", "WEB", other),
+                instance("b", "db", "failing"),
+            ];
+            Vec::from_iter(shortfalls(&all, &minimums, |it| it.node == "a"))
+        };
+
+        assert_eq!(without_a("warning", Minimums::new()), []);
+        assert_eq!(without_a("unreachable", Minimums::new()), [("web".into(), 0)]);
+        assert_eq!(without_a("failing", Minimums::new()), [("web".into(), 0)]);
+        assert_eq!(without_a("passing", [("web".into(), 2), ("db".into(), 2)].into()), [("web".into(), 1)]);
+    }
 }

@@ -77,9 +77,10 @@ const preview = (content) => h("p.preview", { role: "status" }, content);
 function outageWarning(node, serviceId) {
   const isTaken = (/** @type {Instance} */ it) =>
     it.available && it.node === node && (!serviceId || it.id === serviceId);
-  const shortfalls = currentCluster().services.flatMap(({ name, minimum = 0, available, instances }) => {
-    const left = available - instances.filter(isTaken).length;
-    if (left === available || left >= Math.max(minimum, 1)) return [];
+  const shortfalls = currentCluster().services.flatMap(({ name, minimum = 0, instances }) => {
+    // As in the commands, an unreachable instance is no spare, although DNS may still have it.
+    const left = instances.filter((it) => it.available && it.status !== "unreachable" && !isTaken(it)).length;
+    if (!instances.some(isTaken) || left >= Math.max(minimum, 1)) return [];
     if (!left) return [`${name} with no available instance`];
     return [`${name} with ${plural(left, "available instance")}, below its minimum of ${number(minimum)}`];
   });

@@ -8,7 +8,7 @@ use serfdom_client::remote::services::{InstanceDocument, Selection, instances, s
 use serfdom_client::remote::wire::DRAIN_TIMEOUT;
 
 use self::targets::{Plan, Target, local_name_and_instances};
-use super::slips::{emptied_services, require_minimums, stop_or_warn};
+use super::slips::{Minimums, require_minimums, shortfalls, stop_or_warn};
 use super::*;
 
 pub(crate) const COMMAND: Command = Command {
@@ -158,7 +158,7 @@ async fn emptied_by(agent: &Client, targets: &[&Target], is_done: bool) -> Vec<S
     for instance in all.iter_mut().filter(|instance| is_done && is_taken(instance)) {
         instance.available = true;
     }
-    emptied_services(&all, is_taken)
+    shortfalls(&all, &Minimums::new(), is_taken).into_keys().collect()
 }
 
 /// Starts or ends one drain, and returns the warnings.

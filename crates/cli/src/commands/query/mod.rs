@@ -110,7 +110,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let (request_ack, timeout) = (!flags.is_on("no-ack"), flags.duration("timeout").as_nanos());
     let query = QueryRequest { filter_nodes, filter_tags, request_ack, relay_factor, timeout, name, payload };
     let selector = MemberSelector::of(flags)?;
-    let rolling = rolling::options(flags)?;
+    let rolling = rolling::Settings::of(flags)?;
     doubts::check_tags(&query, rolling.is_some(), out)?;
     let agent = connect(flags).await?;
     doubts::check_payload(&agent, flags, out).await?;
@@ -137,9 +137,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
     // Standard output has only the records of nodes.
     selector.validate(&agent).await.map_err(Failure::on_stderr)?;
-    let result = if let Some(options) = &rolling {
+    let result = if let Some(settings) = &rolling {
         let interrupted = "Interrupted. The current batch keeps running, but no more nodes will be queried.";
-        interruptible(rolling::run(&agent, query, &selector, options, out), interrupted.into()).await
+        interruptible(rolling::run(&agent, query, &selector, settings, out), interrupted.into()).await
     } else {
         let interrupted = "Interrupted. The handlers continue.";
         interruptible(results::run(&agent, &query, &selector, out), interrupted.into()).await

@@ -17,25 +17,12 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Reboot {
     /// `-reboot-timeout`.
-    limit: GoDuration,
+    pub(super) limit: GoDuration,
     /// The node of the command's own agent.
     pub(super) local: Text,
 }
 
 impl Reboot {
-    /// `None` without `-reboot`.
-    pub(super) async fn of(flags: &Flags, agent: &Client) -> Result<Option<Self>> {
-        if !flags.is_on("reboot") {
-            return Ok(None);
-        }
-
-        let limit = flags.duration("reboot-timeout");
-        if limit.as_nanos() <= 0 {
-            return Err("Error: -reboot-timeout is not positive; set it to how long a reboot may take".into());
-        }
-        Ok(Some(Self { limit, local: node_name(agent).await? }))
-    }
-
     /// Waits for the handler of a node, and then for the new run of its agent. `agent` has sent the query.
     pub(super) async fn outcome(
         &self,

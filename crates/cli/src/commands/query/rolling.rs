@@ -20,82 +20,90 @@ use crate::output::progress;
 /// Default time for the handler of each node. Deploys take longer than ordinary queries.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// `None` for an ordinary query.
-pub(super) fn options(flags: &Flags) -> Result<Option<Options<'_>>> {
-    if flags.given("reboot-timeout").is_some() && !flags.is_on("reboot") {
-        return Err("Error: -reboot-timeout needs -reboot".into());
-    }
-    let switch = ["stop-on-failure", "allow-outage", "reboot"].into_iter().find(|name| flags.is_on(name));
-    if let (Some(name), None) = (switch, flags.given("at-a-time")) {
-        return Err(format!("Error: -{name} needs -at-a-time").into());
-    }
+/// The flags of a rolling query.
+pub(super) struct Settings<'a> {
+    options: Options<'a>,
+    service: Option<String>,
+    is_by_tags: bool,
+    stops_on_failure: bool,
+    /// `None` without `-reboot`.
+    reboot_timeout: Option<GoDuration>,
+    is_dry_run: bool,
+}
 
-    if flags.given("at-a-time").is_some() {
-        return Options::of(flags).map(Some);
+impl<'a> Settings<'a> {
+    /// `None` for an ordinary query.
+    pub(super) fn of(flags: &'a Flags) -> Result<Option<Self>> {
+        let is_given = |name: &str| flags.given(name).is_some();
+        if is_given("reboot-timeout") && !flags.is_on("reboot") {
+            return Err("Error: -reboot-timeout needs -reboot".into());
+        }
+        if !is_given("at-a-time") {
+            let switch =
+                ["stop-on-failure", "allow-outage", "reboot"].into_iter().find(|name| flags.is_on(name));
+            let misplaced = switch.or_else(|| is_given("health-timeout").then_some("health-timeout"));
+            return misplaced.map_or(Ok(None), |name| Err(format!("Error: -{name} needs -at-a-time").into()));
+        }
+
+        let reboot_timeout = flags.is_on("reboot").then(|| flags.duration("reboot-timeout"));
+        if reboot_timeout.is_some_and(|limit| limit.as_nanos() <= 0) {
+            return Err("Error: -reboot-timeout is not positive; set it to how long a reboot may take".into());
+        }
+        Ok(Some(Self {
+            options: Options::of(flags)?,
+            service: flags.given_text(SERVICE.name),
+            is_by_tags: (is_given("where") || is_given("tag")) && !is_given("service"),
+            // A handler that has failed may still have started its reboot.
+            stops_on_failure: flags.is_on("stop-on-failure") || reboot_timeout.is_some(),
+            reboot_timeout,
+            is_dry_run: flags.is_on("dry-run"),
+        }))
     }
-    if flags.given("health-timeout").is_some() {
-        return Err("Error: -health-timeout needs -at-a-time".into());
-    }
-    Ok(None)
 }
 
 pub(super) async fn run(
     agent: &Client,
     mut query: QueryRequest,
     selector: &MemberSelector,
-    options: &Options<'_>,
+    settings: &Settings<'_>,
     out: &mut Output,
 ) -> Result {
-    let flags = options.flags;
     match query.timeout {
         // Each query would end at once, so all nodes would run their handlers at the same time.
         ..0 => return Err("Error: -timeout is negative; set it to how long one node may take".into()),
         0 => query.timeout = GoDuration::from(DEFAULT_TIMEOUT).as_nanos(),
         _ => {}
     }
-    let recovery = Recovery::new(options, agent);
-    let reboot = Reboot::of(flags, agent).await?;
+    let recovery = Recovery::new(&settings.options, agent);
+    let reboot = match settings.reboot_timeout {
+        Some(limit) => Some(Reboot { limit, local: node_name(agent).await? }),
+        None => None,
+    };
 
     require_complete_members(agent).await?;
     let members = selector.members(agent, member_filter(&query, "(?:alive|failed)")).await?;
     selector.require_named_nodes(&members, NOT_SENT)?;
 
-    let is_given = |name: &str| flags.given(name).is_some();
     let scope = Scope {
         selector,
         alive: member_filter(&query, "alive"),
         are_named: query.filter_nodes.is_some(),
-        is_by_tags: (is_given("where") || is_given("tag")) && !is_given("service"),
+        is_by_tags: settings.is_by_tags,
         service: None,
     };
-    let mut planner = Planner::new(options, scope);
+    let mut planner = Planner::new(&settings.options, scope);
     planner.selected = members.iter().map(|member| member.name.to_string()).collect_tree();
     // All calls pass through this agent, and a reboot of its machine ends the command.
     planner.last = reboot.as_ref().map(|reboot| reboot.local.clone());
 
     let report = Report::new(members.len(), Detail::Brief);
     let remaining = members.into_iter().map(|member| member.name).collect();
-    if flags.is_on("dry-run") {
+    if settings.is_dry_run {
         return preview(planner, &query, remaining, out).await;
     }
 
-    let (before, service) = (Listing::new(), flags.given_text(SERVICE.name));
-    // A handler that has failed may still have started its reboot.
-    let stops_on_failure = flags.is_on("stop-on-failure") || reboot.is_some();
-    Rollout {
-        query: &query,
-        service,
-        stops_on_failure,
-        planner,
-        recovery,
-        reboot,
-        remaining,
-        before,
-        report,
-        out,
-    }
-    .run()
-    .await
+    let before = Listing::new();
+    Rollout { query: &query, settings, planner, recovery, reboot, remaining, before, report, out }.run().await
 }
 
 async fn preview(
@@ -111,14 +119,12 @@ async fn preview(
     }
 
     preview.print(&format!("run '{}' on", query.name), out);
-    exit_code(!preview.batches.is_empty())
+    exit_code(!preview.is_blocked && !preview.batches.is_empty())
 }
 
 struct Rollout<'a> {
     query: &'a QueryRequest,
-    /// For the history.
-    service: Option<String>,
-    stops_on_failure: bool,
+    settings: &'a Settings<'a>,
     planner: Planner<'a>,
     recovery: Recovery<'a>,
     reboot: Option<Reboot>,
@@ -262,7 +268,7 @@ impl Rollout<'_> {
                 outcome.fail(reason.to_string());
             }
             // The loop below must not wait for the connection, which one of the other futures may hold.
-            record(&recovery.agent().await, self.query, self.service.clone(), node, &outcome).await;
+            record(&recovery.agent().await, self.query, self.settings.service.clone(), node, &outcome).await;
             (node, outcome, returned.is_ok())
         };
         let mut running: FuturesUnordered<_> = batch.iter().map(complete).collect();
@@ -283,7 +289,7 @@ impl Rollout<'_> {
             return Err(Stop::NotReturned);
         }
 
-        if !failed_handlers.is_empty() && (self.stops_on_failure || self.remaining.is_empty()) {
+        if !failed_handlers.is_empty() && (self.settings.stops_on_failure || self.remaining.is_empty()) {
             return Err(Stop::Failure);
         }
 

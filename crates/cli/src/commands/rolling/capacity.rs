@@ -14,11 +14,11 @@ use std::fmt;
 use serfdom_agent::command_line::{VecMap, VecSet};
 use serfdom_client::message::Status;
 use serfdom_client::remote::CallError;
-use serfdom_client::remote::health::HealthStatus;
 use serfdom_client::remote::queries::{Availability, MemberError, MemberResult};
 use serfdom_client::remote::services::InstanceDocument;
 
 use super::*;
+use crate::commands::slips::{Minimums, is_spare, spares_needed};
 
 /// The number of members of a group that are tested at a time. With one, a slow member would delay each batch.
 const TESTS_PER_GROUP: usize = 3;
@@ -80,8 +80,7 @@ pub(crate) struct Capacity {
     groups: VecMap<Group, VecMap<String, Option<String>>>,
     /// The number of healthy instances that a member adds to a service.
     sizes: BTreeMap<(Group, String), usize>,
-    /// By the name of the service.
-    pub(crate) minimums: BTreeMap<String, usize>,
+    pub(crate) minimums: Minimums,
     /// The worst state of each member.
     ranks: VecMap<String, Rank>,
     /// The members that have answered a test, or whose agents have no tests.
@@ -113,9 +112,7 @@ impl Capacity {
 
     fn add_instance(&mut self, instance: &InstanceDocument) {
         let rank = match instance.status() {
-            // Service discovery may still publish it, but it is no replacement for a healthy one.
-            Some(HealthStatus::Unreachable) => Rank::Broken,
-            _ if instance.available => Rank::Healthy,
+            _ if is_spare(instance) => Rank::Healthy,
             Some(status) if status.is_intended() => Rank::Drained,
             _ => Rank::Broken,
         };
@@ -185,7 +182,7 @@ impl Capacity {
     /// Whether these members alone keep a group in service.
     fn suffice<'a>(&self, group: &Group, members: impl Iterator<Item = &'a String>) -> bool {
         let size = |name: &String| self.sizes.get(&(group.clone(), name.clone())).copied().unwrap_or(1);
-        let needed = self.minimum(group).max(1);
+        let needed = if let Group::Service(name) = group { spares_needed(name, &self.minimums) } else { 1 };
         members.take(needed).map(size).sum::<usize>() >= needed
     }
 
@@ -316,6 +313,7 @@ impl Capacity {
 
 #[cfg(test)]
 mod tests {
+    use serfdom_client::remote::health::HealthStatus;
     use serfdom_client::remote::queries::Problem;
 
     use super::*;

@@ -244,7 +244,7 @@ async fn complete_instances(
 ) -> Result<Vec<InstanceDocument>, Obstacle> {
     match instances(agent, selection).await {
         Ok(all) => Ok(all),
-        // HashiCorp's agent and Serfdom 0.1.0 (`48e933f`) have no services.
+        // HashiCorp's agent and early Serfdom 0.1.0 have no services.
         Err(CallError::Unsupported) => {
             require_complete_members(agent).await.map_err(Obstacle::of_failure)?;
             Ok(Vec::new())

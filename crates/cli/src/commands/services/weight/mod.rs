@@ -12,7 +12,7 @@ use serfdom_client::remote::wire::DRAIN_TIMEOUT;
 use self::pool::Pool;
 use super::list::NOT_READ;
 use super::*;
-use crate::commands::slips::{emptied_services, require_minimums};
+use crate::commands::slips::{Minimums, require_minimums, shortfalls};
 
 pub(super) const FORMS: &str =
     "Write `serf services weight ID WEIGHT`, or `serf services weight NAME TAG=WEIGHT...`.";
@@ -361,8 +361,8 @@ async fn apply(agent: &Client, steps: &[Step], options: &Options<'_>, out: &mut 
 
 async fn require_other_instance(agent: &Client, step: &Step, instances: &[InstanceDocument]) -> Result {
     require_minimums(agent, instances, |instance| step.covers(instance)).await?;
-    let emptied = emptied_services(instances, |instance| step.covers(instance));
-    let Some(name) = emptied.first().map(escape_control) else { return Ok(()) };
+    let emptied = shortfalls(instances, &Minimums::new(), |instance| step.covers(instance));
+    let Some(name) = emptied.keys().next().map(escape_control) else { return Ok(()) };
     Err(format!(
         "{NOT_CHANGED}: with the weight 0, the service '{name}' would have no available instance; make another one \
          available, or add -allow-outage"
