@@ -275,7 +275,7 @@ def peer_has_booted_in_1970(a, b):
         until("the comparison of the clocks", lambda: "wrong-clock" in host.run("./serf doctor || true"))
 
     a.doctor("", "wrong-clock: b (10.0.0.2:7946): Its system clock differs by -")
-    b.doctor("", "wrong-clock: a (10.0.0.1:7946): Its system clock looks right, but the other members go by")
+    b.doctor("", "wrong-clock: a (10.0.0.1:7946): Its system clock shows 20")
     a.lines += b.lines
 
 

@@ -21,8 +21,6 @@ RISKY_COMMAND = re.compile(r"`serf (kv (merge|discard|accept|forget|import|put)|
 NOT_FOLLOWED = {
     "keys-locked": "It only says to repeat the command that was interrupted, which the operator has chosen before.",
     "many-deletions": "It takes 125,000 deletions that the cluster can't forget, and its text states the risk of `kv forget`.",
-    "upgrade-needed": "It names `trust collect` only as the command that has to wait.",
-    "values-unknown": "It suggests `kv accept` only where no cluster exists yet, and the agent has no values to spread.",
     "refused": "It prints no complete command, because only the operator knows whether the sender is to be trusted.",
 }
 
@@ -162,6 +160,26 @@ def test_discard_and_the_rescue_of_a_dropped_value_revive_no_key(cluster):
             follow(machine, text, "kv put", f"new {dropped['new']}")
         file.unlink()
     expect_safe(cluster, "values-dropped", "data-dir", added=["new=2"])
+
+
+def test_first_admin_with_the_seeds_of_all_machines_can_invite_them(cluster):
+    cluster.has_roles = True
+    cluster.settings |= SETTINGS
+    admin, *others = [cluster.add() for _ in range(3)]
+    admin.settings["identity"] = json.loads(admin.command(f"trust init -new {admin}"))["identity"]
+    cluster.network.set_power([it.host for it in others], is_on=True)
+    cluster.start([admin])
+
+    follow(admin, advice(admin, "values-unknown"), "kv accept")
+    admin.command("trust role web -service=* -value=*")
+    admin.command("kv put kept 1")
+    for machine in others:
+        machine.settings["identity"] = cluster.invite(machine.name)
+    cluster.start(others)
+
+    expect_cluster(cluster.machines)
+    expect_end(cluster.machines, "values-unknown")
+    expect(cluster.machines, Machine.values, {"kept=1"})
 
 
 # Members are gone.
@@ -427,6 +445,7 @@ def test_each_risky_remedy_is_followed_here():
     kinds = re.findall(r'(?ms)^    (?:Error|Warning) ("?[\w-]+"?):(.*?)(?=^    ///|\Z)', tables)
     assert sum(rows.count('";\n') for _, rows in kinds) == tables.count('";\n') > 0, "a row has a form that this test can't read"
 
-    risky = {constants.get(code, code.strip('"')) for code, rows in kinds if RISKY_COMMAND.search(rows)}
+    remedies = [(constants.get(code, code.strip('"')), text) for code, rows in kinds for text in re.findall(r'"([^"]*)";\n', rows)]
+    risky = {code for code, text in remedies if RISKY_COMMAND.search(text)}
     followed = set(re.findall(r'advice\(\S+, "([a-z-]+)"', Path(__file__).read_text()))
     assert risky - followed == set(NOT_FOLLOWED), "follow the advice in a test, or give a reason in NOT_FOLLOWED"

@@ -40,8 +40,8 @@ faults! {
         "Its system clock differs by {seconds:+}s from the rest of the cluster.",
         "Run `date -u` on both sides, because the majority can be wrong too. Correct the wrong clocks, and let NTP \
          keep them right.";
-    OthersClocksUnset
-        "Its system clock looks right, but the other members go by a date before 2025, which can't be right.",
+    OthersClocksUnset { own: String, others: String }
+        "Its system clock shows {own}, but the other members go by {others}, which can't be right.",
         "Set the clocks of the other machines, and let NTP keep them right.";
     /// A member has the values of [another cluster](values.md#two-clusters).
     Error FOREIGN_VALUES: ForeignValues { ages: String }
@@ -126,10 +126,24 @@ fn wrong_clock(facts: &Facts, seconds: i64) -> Fault {
     let cluster_date = own_date.saturating_sub(own_lead);
 
     if cluster_date < EARLIEST_DATE && cluster_date.saturating_add(seconds) >= EARLIEST_DATE {
-        Fault::OthersClocksUnset
+        Fault::OthersClocksUnset {
+            own: date(cluster_date.saturating_add(seconds)),
+            others: date(cluster_date),
+        }
     } else {
         Fault::WrongClock { seconds }
     }
+}
+
+/// The day in UTC, such as `2026-06-01`. Programs with the library would otherwise need a crate for this one text.
+fn date(seconds_since_1970: i64) -> String {
+    // These count from 1 March of the year 0, so that a leap day is the last day of its year.
+    let days = seconds_since_1970.div_euclid(86_400) + 719_468;
+    let (century, day_of_century) =
+        ((4 * days + 3).div_euclid(146_097), (4 * days + 3).rem_euclid(146_097) | 3);
+    let (year, day_of_year) = (100 * century + day_of_century / 1461, day_of_century % 1461 / 4);
+    let (month, day) = ((5 * day_of_year + 2) / 153, (5 * day_of_year + 2) % 153 / 5);
+    format!("{}-{:02}-{:02}", year + month / 10, (month + 2) % 12 + 1, day + 1)
 }
 
 fn beyond_role(facts: &Facts, verified: &VerifiedMember) -> Option<Fault> {

@@ -23,7 +23,7 @@ faults! {
         "`serf services {word}` shows why each one is out.";
     /// The last instance of a service has vanished: its member has left, `remove_after` has removed it while it wasn't
     /// drained, or its agent has come back without the registration. Agents that saw it happen report it until
-    /// `tombstone_timeout`. To retire a service without an alarm, deregister it first.
+    /// `tombstone_timeout`. Deregistering the last instance doesn't cause it.
     Error SERVICE_GONE: ServiceGone { service: String, name: String }
         "It has left, and had the last instance of '{service}'.",
         "Start it again. If you have retired the service, run `serf force-leave -prune {name}`.";

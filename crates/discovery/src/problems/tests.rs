@@ -187,8 +187,8 @@ fn right_clock_is_not_blamed_for_a_majority_with_an_impossible_date() {
     let right = JUNE_2026 as i64;
     // The dates of the majority and of the member `b`.
     for (majority, odd, wanted) in [
-        (60, right, "the other members go by a date before 2025"),
-        (946_684_800, right, "the other members go by a date before 2025"),
+        (60, right, "shows 2026-06-01, but the other members go by 1970-01-01"),
+        (951_782_400, 1_798_761_599, "shows 2026-12-31, but the other members go by 2000-02-29"),
         (right, 60, "differs by -1780271940s"),
         (60, 600, "differs by +540s"),
     ] {

@@ -142,8 +142,8 @@ impl Layer {
         if self.patience.advance(&self.cx, is_waiting) {
             let time = self.cx.config().stale_after;
             let text = format_args!(
-                "this node has not caught up with its cluster in {time:.0?}: it serves what it has, which is possibly \
-                 stale absent={}",
+                "this node has not caught up with its cluster in {time:.0?}: its members may be incomplete, and its \
+                 values are possibly stale or still unreadable absent={}",
                 self.absent_count
             );
             self.cx.log(Severity::Warn, text);
