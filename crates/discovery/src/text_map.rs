@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use serfdom_proto::trees::CollectTree;
 
 /// The pairs, sorted by key. Three short pairs take one allocation, and a fifth of the memory of a tree.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(from = "BTreeMap<String, String>")]
 pub struct TextMap(Box<[(CompactString, CompactString)]>);
 

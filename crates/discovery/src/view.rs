@@ -11,6 +11,7 @@ use crate::deploy::Deployment;
 use crate::locality::Locality;
 use crate::node::{Node, Remarks};
 use crate::service::announcement::{AnnouncedState, Announcement, PROBLEMS_KEY, Problem, Problems};
+use crate::service::pool::Pool;
 
 /// A catalog, and the states that its services come from.
 #[derive(Debug)]
@@ -18,6 +19,7 @@ pub struct View {
     editor: Editor,
     /// Empty states are left out.
     applied: VecMap<Name, Applied>,
+    pool: Pool,
 }
 
 #[derive(Debug, Default)]
@@ -31,7 +33,7 @@ struct Applied {
 impl View {
     /// An empty view for the node with this name.
     pub fn new(local: String) -> Self {
-        Self { editor: Editor::new(local), applied: VecMap::new() }
+        Self { editor: Editor::new(local), applied: VecMap::new(), pool: Pool::default() }
     }
 
     /// The catalog with all changes so far. It is the same `Arc` until the next change.
@@ -58,6 +60,9 @@ impl View {
             };
         announcement.follow(&before, &state, &mut problems);
         let has_other_run = node.agent_run.is_some_and(|run| hold_other_runs(&mut announcement, run));
+        for new in announcement.services.iter_mut().filter(|service| Arc::strong_count(service) == 1) {
+            self.pool.share(new);
+        }
 
         let beyond_role = problems.values().filter_map(|problem| match problem {
             Problem::BeyondRole(name) => Some(name.clone()),
@@ -76,6 +81,10 @@ impl View {
     pub fn remove(&mut self, member: &Name) {
         self.applied.remove(member);
         self.editor.remove(member);
+    }
+
+    pub fn is_alive(&self, member: &Name) -> bool {
+        self.editor.node(member).is_some_and(Node::is_alive)
     }
 
     /// Why the catalog lacks some of a member's records.

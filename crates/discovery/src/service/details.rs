@@ -25,7 +25,7 @@ pub(super) static NONE: Details = Details {
 };
 
 /// The rare fields of a service.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Details {
     /// The address of the service if it is not an IP address, or else empty.
@@ -56,14 +56,14 @@ pub struct Details {
 }
 
 /// A further address of a service.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 pub struct TaggedAddress {
     pub address: String,
     pub port: u16,
 }
 
 /// One of several ports of a service, with the keys of Consul's API.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NamedPort {
     pub name: String,
@@ -72,7 +72,7 @@ pub struct NamedPort {
 }
 
 /// Where a service runs, with the keys of Consul's API. It selects no instances: the site and zone of the node do.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize, Serialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceLocality {
     pub region: String,
@@ -80,7 +80,7 @@ pub struct ServiceLocality {
 }
 
 /// The rare fields of a check. The name of a check that has them is its ID in Consul's API.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize, Serialize)]
 #[serde(default)]
 pub struct CheckDetails {
     /// The name for people, which need not be unique.

@@ -3,6 +3,7 @@
 pub mod announcement;
 pub mod details;
 pub mod placement;
+pub(crate) mod pool;
 #[cfg(test)]
 mod tests;
 
@@ -34,7 +35,7 @@ pub const NO_RESULT: &str = "no result yet";
 /// One service of a member, with the results of its checks. Readers ignore fields that later versions add.
 ///
 /// Each agent keeps the services of all members. So short texts are stored inline, without an allocation.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 pub struct Service {
     /// Any text. It is unique on its member.
     pub id: CompactString,
@@ -64,7 +65,7 @@ pub struct Service {
 }
 
 /// The state of one check, as members announce it. [`Self::status`] has its two flags as one value.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize, Serialize)]
 pub struct CheckResult {
     pub name: CompactString,
     #[serde(default, rename = "failing", skip_serializing_if = "Not::not")]
