@@ -46,7 +46,7 @@ pub enum Event<I = Name, A = Address> {
     /// Members have taken this node for unreachable or failed, for example because it was cut off or its runtime was
     /// blocked. It is back now. Others may have taken over its work meanwhile, so drop what that could have made stale.
     ///
-    /// An absence of under three probe intervals can go unreported right after the join, or while another member is lost.
+    /// Both sides of a partition receive it, and so may all members when one that was cut off returns.
     PresumedFailed,
 }
 

@@ -249,7 +249,7 @@ impl EventHandler for SerfHandler {
     fn after_turn(&mut self, node: &mut Node, driver: DriverStats) {
         self.members_version.set(node.members_version());
         self.readiness.set(node.readiness(self.clock.now()));
-        if !node.config().accepts_calls && self.own_failures.has_new(node, self.clock.now()) {
+        if !node.config().accepts_calls && self.own_failures.has_new(node) {
             self.subscribers.publish(&Event::PresumedFailed);
         }
         self.watchers.wake(node);

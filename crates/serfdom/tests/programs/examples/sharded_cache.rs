@@ -7,6 +7,7 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serfdom::proto::swim::Rng;
 use serfdom::transport::Memory;
 use serfdom::{Config, Serf, Status};
 use tokio::time::sleep;
@@ -126,6 +127,62 @@ async fn briefly_unreachable_node_drops_the_entries_that_others_have_replaced() 
     network.reconnect(nodes[2].local_addr());
     sleep(Duration::from_secs(60)).await;
     assert_values(&caches[0], &moved, "").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_replaced_value_returns_after_partitions_beside_a_dead_member() {
+    let mut replaced = 0;
+    for seed in 0..12 {
+        let (network, mut rng) = (Memory::seeded(seed), Rng::from_seed([seed as u8; 32]));
+        network.set_delay(Duration::from_millis(1));
+        let mut nodes = Vec::new();
+        for host in 1..=6 {
+            nodes.push(start(&network, host).await);
+        }
+        sleep(Duration::from_secs(5)).await;
+        network.kill(nodes.pop().unwrap().0.local_addr());
+        sleep(Duration::from_secs(60)).await;
+
+        let keys = Vec::from_iter((0..20).map(|number| format!("key-{number}")));
+        for round in 0..4 {
+            write(&nodes[0].1, &keys, "old").await;
+            let owners = owners(&nodes[0].1, &keys).await;
+
+            let bits = 1 + rng.below(30);
+            let side = |bit| {
+                Vec::from_iter((0..5).filter(|at| bits >> at & 1 == bit).map(|at| nodes[at].0.local_addr()))
+            };
+            network.partition(&side(0), &side(1));
+            sleep(Duration::from_millis([1200, 2000, 5000, 40_000][rng.below(4)])).await;
+
+            // A write to the usual owner would wait for its timeout, and prolong the partition.
+            let (writer, mut moved) = (&nodes[rng.below(5)].1, Vec::new());
+            for (key, owner) in keys.iter().zip(&owners) {
+                if writer.owner(key).await.unwrap() != *owner
+                    && writer.execute(&format!("{key}=new")).await.is_ok_and(|stored| stored == "new")
+                {
+                    moved.push(key);
+                }
+            }
+            network.heal_all();
+            sleep(Duration::from_secs(60)).await;
+
+            replaced += moved.len();
+            for key in moved {
+                let value = nodes[rng.below(5)].1.execute(key).await.unwrap();
+                assert_ne!(value, "old", "seed {seed}, round {round}, sides {bits:05b}, {key}");
+            }
+        }
+    }
+    assert!(replaced > 100, "only {replaced} values were replaced");
+}
+
+async fn owners(cache: &Cache, keys: &[String]) -> Vec<String> {
+    let mut owners = Vec::new();
+    for key in keys {
+        owners.push(cache.owner(key).await.unwrap());
+    }
+    owners
 }
 
 #[test]
