@@ -45,7 +45,7 @@ def released_program(commit):
     suite("consul_compat/nomad_and_vault.py", mark.consul),
     suite("deploy/consul/demo.sh", mark.consul, mark.guides, tools=["consul/bin"]),
     suite("discovery/check_kinds.py", mark.discovery),
-    suite("discovery/embedded.py", mark.discovery, mark.builds("cd examples && cargo build -q --locked")),
+    suite("discovery/embedded.py", mark.discovery, mark.builds("cd examples && cargo build -q --locked --bins --test async_std")),
     suite("discovery/files.py", mark.discovery),
     suite("discovery/free_names.py", mark.discovery),
     suite("discovery/https.py", mark.discovery),

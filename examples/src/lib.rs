@@ -14,15 +14,22 @@ pub const TIMEOUT: Duration = Duration::from_secs(5);
 
 const USAGE: &str = "expected the arguments NAME IP:PORT [SEED]...";
 
-/// Starts a node with the name and the gossip address from the command line, and joins its seeds.
-pub async fn start_node() -> Result<Serf> {
+/// Starts a node with the name and the gossip address from the command line, joins its seeds, and runs the program.
+///
+/// A node can stop by itself, for example if another member has its name. The program then ends with that reason,
+/// because it would neither get calls nor find servers any more.
+pub async fn with_node(program: impl AsyncFnOnce(&Serf) -> Result<()>) -> Result<()> {
     let mut args = env::args().skip(1);
     let mut config = Config::lan(args.next().ok_or(USAGE)?);
     config.bind = args.next().and_then(|address| address.parse().ok()).ok_or(USAGE)?;
     config.join.start = args.collect();
 
     let (serf, _events) = Serf::start(config).await?;
-    Ok(serf)
+    let result = tokio::select! {
+        result = program(&serf) => result,
+        () = serf.closed() => Ok(()),
+    };
+    serf.close_reason().map_or(result, |reason| Err(reason.to_string().into()))
 }
 
 /// Ticks twice a second, or as often as the variable `CALLS_PER_SECOND` says.

@@ -1,11 +1,15 @@
 //! An HTTP client that picks an instance of `api` before each request. reqwest pools the connections.
 
 use reqwest::{Client, Response};
-use serfdom_examples::{Result, TIMEOUT, call_interval, start_node};
+use serfdom::Serf;
+use serfdom_examples::{Result, TIMEOUT, call_interval, with_node};
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let serf = start_node().await?;
+    with_node(send_calls).await
+}
+
+async fn send_calls(serf: &Serf) -> Result<()> {
     let api = serf.services().watch("api");
     let client = Client::builder().no_proxy().retry(reqwest::retry::never()).timeout(TIMEOUT).build()?;
 

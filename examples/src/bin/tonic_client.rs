@@ -2,15 +2,19 @@
 
 use std::collections::HashMap;
 
+use serfdom::Serf;
 use serfdom::services::ServiceInstance;
-use serfdom_examples::{Result, TIMEOUT, call_interval, start_node};
+use serfdom_examples::{Result, TIMEOUT, call_interval, with_node};
 use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let serf = start_node().await?;
+    with_node(send_calls).await
+}
+
+async fn send_calls(serf: &Serf) -> Result<()> {
     let mut api = serf.services().watch("api");
     let mut instances = api.instances().await?;
     let mut channels = HashMap::<ServiceInstance, Channel>::new();

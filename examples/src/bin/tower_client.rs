@@ -5,8 +5,9 @@ use std::convert::Infallible;
 
 use futures_util::{Stream, StreamExt, stream};
 use reqwest::{Client, Response};
+use serfdom::Serf;
 use serfdom::services::{ServiceInstance, ServiceWatch};
-use serfdom_examples::{TIMEOUT, call_interval, start_node};
+use serfdom_examples::{TIMEOUT, call_interval, with_node};
 use tower::balance::p2c::Balance;
 use tower::discover::Change;
 use tower::load::{CompleteOnResponse, PendingRequests};
@@ -14,7 +15,10 @@ use tower::{BoxError, Service, ServiceExt, service_fn};
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    let serf = start_node().await?;
+    with_node(send_calls).await
+}
+
+async fn send_calls(serf: &Serf) -> Result<(), BoxError> {
     let client = Client::builder().no_proxy().retry(reqwest::retry::never()).timeout(TIMEOUT).build()?;
 
     let mut balancer = Balance::new(discover(serf.services().watch("api"), |instance| {
