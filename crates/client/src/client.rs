@@ -249,7 +249,7 @@ impl Client {
     }
 
     /// Like [`members_filtered`](Self::members_filtered), with the conditions of the members that are unreachable or
-    /// not alive. Serfdom 0.1.0 (`48e933f`) and HashiCorp's send no conditions.
+    /// not alive. early Serfdom 0.1.0 and HashiCorp's send no conditions.
     ///
     /// # Errors
     /// Those of [`members_filtered`](Self::members_filtered).
@@ -460,7 +460,7 @@ impl Client {
     }
 
     /// Returns the latest changes of all members, or those of one member with its current state. Returns `None` if the
-    /// agent keeps no history: it is HashiCorp's, or Serfdom 0.1.0 (`48e933f`).
+    /// agent keeps no history: it is HashiCorp's, or early Serfdom 0.1.0.
     ///
     /// # Errors
     /// [`Error::Agent`] if the member is neither listed nor in the history, and the [shared errors](Client#errors).

@@ -305,7 +305,7 @@ pub const CATALOG_STATUS: &str = "serfdom:catalog";
 /// The first key of the request's `tags` is the body of the call. Other agents would compile a value as an expression.
 pub const CALL_STATUS: &str = "serfdom:call:";
 
-/// As a tag in the filter of `members-filtered`, it requests a [`ConditionsResponse`]. Serfdom 0.1.0 (`48e933f`) and HashiCorp's
+/// As a tag in the filter of `members-filtered`, it requests a [`ConditionsResponse`]. early Serfdom 0.1.0 and HashiCorp's
 /// take it for an ordinary tag, so its expression must match every value.
 pub const CONDITIONS_TAG: &str = "serfdom:conditions";
 

@@ -11,7 +11,7 @@ use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "invite",
-    synopsis: "Prints the file with which a machine joins",
+    synopsis: "Create the file that lets a machine join",
     usage: "NAME -role=ROLE [options]",
     about: "Create an invitation, which is a configuration file with everything a machine needs to join. On the new \
         machine, run `serf agent -config-file=FILE -data-dir=DIR`. Keep the file secret: it works until you revoke \

@@ -29,7 +29,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::integer("majority").help(
             "Require answers from at least N members, as well as from more than half of all alive and \
              failed ones. Set this if your cluster has a fixed size, because agents forget failed members \
-             after a day, and sometimes when they restart.",
+             after a day, and at a restart if they have no snapshot.",
         ),
         Flag::switch("dry")
             .help("Print which member is chosen, without running anything. You can leave out PROGRAM. Same as -dry-run."),

@@ -16,7 +16,7 @@ use super::*;
 
 pub(crate) const COMMAND: Command = Command {
     name: "revoke",
-    synopsis: "Ends the rights of a machine",
+    synopsis: "Lock a machine out of the cluster",
     usage: "NAME|ID [options]",
     about: "Revoke the invitation with this name or ID for good, and replace the encryption key so that the machine can no \
         longer read or change anything. Members that are down fetch the new key when they return.\n\

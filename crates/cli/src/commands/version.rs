@@ -15,7 +15,7 @@ pub(crate) const COMMAND: Command = Command {
     connects: false,
     ignores_arguments: true,
     flags: &[FORMAT],
-    document: r#"{"version": "0.2.0", "protocol": {"max": 5, "min": 2}}"#,
+    document: r#"{"version": "0.4.0", "protocol": {"max": 5, "min": 2}}"#,
     failure: "The output format is invalid.",
     examples: &[("serf version -format=json | jq -r .version", "Print only the version.")],
     run: |_, out| {
@@ -40,7 +40,7 @@ mod tests {
     #[test]
     fn json_matches_documented_example() {
         let mut document = document();
-        document["version"] = "0.2.0".into();
+        document["version"] = "0.4.0".into();
         assert_eq!(document, testing::example(&COMMAND));
     }
 }

@@ -40,7 +40,7 @@ pub enum RequestError {
     /// No live member has this name. If the member has failed or left after the request, it may have received it.
     #[error("'{}' is not a live member", LoggedName(.0.as_bytes()))]
     NoMember(Name),
-    /// The member runs HashiCorp's Serf or Serfdom 0.1.0 (`48e933f`). Nothing was sent.
+    /// The member runs HashiCorp's Serf or early Serfdom 0.1.0. Nothing was sent.
     #[error("member '{}' does not accept requests: it runs another program or an early version of Serfdom", LoggedName(.0.as_bytes()))]
     Unsupported(Name),
     /// 4,096 requests of this node wait for a response, or 128 MiB wait to be sent. Nothing was sent.

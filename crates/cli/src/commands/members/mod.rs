@@ -22,7 +22,7 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Lists the members of a Serf cluster",
     about: "List the members of the cluster with their addresses, states and tags.\n\
         -name, -status and -tag are regular expressions that must match the whole value. -node, -where and \
-        -service select exactly the members that they would in `serf query`. If you combine filters, a \
+        -service work as in `serf query`, but also list members that have failed or left. If you combine filters, a \
         member must match all of them.",
     flags: &[
         Flag::switch("detailed").help(

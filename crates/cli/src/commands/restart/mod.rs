@@ -43,7 +43,7 @@ pub(crate) const COMMAND: Command = Command {
             .or("1m")
             .help("Wait this long for each new agent to be ready, after the old one has accepted the restart."),
     ],
-    document: r#"{"status": "ok", "seconds": 0.4, "old_version": "0.1.0", "new_version": "0.2.0"}"#,
+    document: r#"{"status": "ok", "seconds": 0.4, "old_version": "0.3.0", "new_version": "0.4.0"}"#,
     output: "On a terminal, progress goes to standard error. The JSON includes a `note` if the command did \
         not wait for the agent to be ready. Inside an event handler, it leaves out the local agent's \
         `new_version`.\n\
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn json_matches_documented_example() {
         let outcome =
-            Outcome::Restarted { old: "0.1.0".into(), new: "0.2.0".into(), run_id: 2, not_ready: None };
+            Outcome::Restarted { old: "0.3.0".into(), new: "0.4.0".into(), run_id: 2, not_ready: None };
 
         assert_eq!(outcome.document(Duration::from_millis(400)), testing::example(&COMMAND));
     }

@@ -38,8 +38,9 @@ pub(crate) const COMMAND: Command = Command {
         Flag::list("value", "PATTERN").help("Allow writing and deleting the values with this key."),
         Flag::list("event", "PATTERN").help("Allow sending the events with this name."),
         Flag::list("query", "PATTERN").help("Allow sending the queries with this name."),
-        Flag::list("maintain", "PATTERN")
-            .help("Allow draining and restarting the members with this name, and setting their weights."),
+        Flag::list("maintain", "PATTERN").help(
+            "Allow draining, reloading and restarting the members with this name, and setting their weights.",
+        ),
         Flag::list("deploy", "PATTERN")
             .help("Allow deploying the services with this name, and setting their minimum."),
         Flag::switch("force").help("Go on despite a warning, for example to take rights from a role in use."),

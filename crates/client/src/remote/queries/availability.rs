@@ -103,7 +103,7 @@ impl Availability {
     }
 
     /// A random number that changes with each start of the member's agent. Only the member's own replies have it.
-    /// `None` if the member or the client's agent runs Serfdom 0.1.0 (`f899fae4`).
+    /// `None` if the member or the client's agent runs Serfdom 0.1.0.
     #[must_use]
     pub fn run_id(&self) -> Option<u64> {
         self.run_id

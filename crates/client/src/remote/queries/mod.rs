@@ -41,7 +41,7 @@ const TRANSIT: Duration = Duration::from_secs(5);
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum MemberError {
-    /// It runs HashiCorp's Serf, Serfdom 0.1.0 (`48e933f`), or a program with the library.
+    /// It runs HashiCorp's Serf, early Serfdom 0.1.0, or a program with the library.
     #[error("the member does not report results")]
     Unsupported,
     /// It is not alive.
