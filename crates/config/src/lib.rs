@@ -28,7 +28,6 @@ mod item;
 pub mod keyring;
 mod keys;
 mod loading;
-mod members;
 mod normalize;
 mod position;
 mod profile;

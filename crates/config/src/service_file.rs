@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use serfdom::text::json::{cause, without_comments};
+use serfdom::text::members;
 use serfdom_discovery::check::service::Origin;
 use serfdom_discovery::definition::admission::check_size;
 use serfdom_support::text::printable;
 
 use crate::item::SERVICE;
-use crate::members;
 use crate::position::without_position;
 use crate::service::{ServiceSettings, Written};
 

@@ -6,10 +6,11 @@ use std::path::Path;
 
 use serfdom::proto::trees::CollectTree;
 use serfdom::text::json::describe;
+use serfdom::text::members;
 use serfdom_support::files::FileError;
 use serfdom_support::{files, json};
 
-use crate::{members, normalize};
+use crate::normalize;
 
 type Tags = BTreeMap<String, String>;
 

@@ -1,7 +1,17 @@
 //! Texts of socket errors. They are those of HashiCorp's Serf, which operators and scripts know.
 
 use std::io::{Error, ErrorKind};
+use std::iter::successors;
 use std::net::SocketAddr;
+
+/// An error followed by its causes, on one line.
+pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
+    let text = |error: &(dyn std::error::Error + 'static)| match error.downcast_ref::<Error>() {
+        Some(of_system) if of_system.raw_os_error().is_some() => errno(of_system),
+        _ => error.to_string(),
+    };
+    Vec::from_iter(successors(Some(error), |error| error.source()).map(text)).join(": ")
+}
 
 /// A connection that broke: `read tcp 127.0.0.1:40000->127.0.0.1:7946: read: connection reset by peer`.
 pub(crate) fn broken(name: &str, ends: Option<(SocketAddr, SocketAddr)>, error: &Error) -> String {

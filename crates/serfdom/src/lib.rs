@@ -29,29 +29,40 @@
 //! tokio = { version = "1", features = ["rt", "macros"] }
 //! ```
 //!
+//! # What most programs need
+//!
+//! | item | use it to |
+//! |---|---|
+//! | [`Config`] | choose the name, the address, the timings and the keys. Begin with [`Config::lan`]. |
+//! | [`Serf::start`] | start a node, and get its handle |
+//! | [`Serf::join`] | find the cluster. [`JoinConfig`] does that at the start, and retries. |
+//! | [`Serf::watch_members`] | **follow the members.** It gives you the current list and each later one, so you miss nothing. |
+//! | [`Serf::set_tag`] | tell the others what this node is for |
+//! | [`services`] | announce a service, and pick a healthy instance of another (feature `services`) |
+//! | [`Serf::values`] | read, write and watch the key-value store |
+//! | [`Event`] | receive user events and queries, which [`Serf::user_event`] and [`Serf::query`] send |
+//! | [`Serf::leave`] | say goodbye before you exit |
+//! | [`Serf::closed`] | notice that the node has stopped by itself. [`Serf::close_reason`] says why. |
+//!
+//! # Everything else
+//!
 //! | to | see |
 //! |---|---|
-//! | choose timings, keys, a snapshot file | [`Config`]: start with [`Config::lan`], `wan`, `local` or `fast` |
-//! | join a cluster at the start, and retry | [`JoinConfig`] |
-//! | read settings from a file or the environment | `Settings`, with the feature `config` |
-//! | announce a service, and find the healthy instances of others | `services`, with the feature of that name |
-//! | list members and their tags | [`Serf::members`], [`Serf::live_members`], [`Serf::watch_members`], [`Serf::set_tag`] |
+//! | read settings from a file or the environment | [`Settings`] (feature `config`) |
 //! | avoid unreachable members, and see why one has failed | [`Serf::conditions`], [`TransitionObserver`] |
 //! | publish kilobytes about this node, and read those of all members | [`Serf::member_states`] |
-//! | share values that any member can change | [`Serf::values`], [`Serf::caught_up`] |
 //! | send a request to one member, and answer it | [`Serf::request`], [`Serf::incoming_requests`] |
-//! | receive events | [`Serf::start`], [`Serf::subscribe`], [`Event`] |
-//! | send user events | [`Serf::user_event`] |
-//! | send queries, and answer them | [`Serf::query`], [`QueryEvent::respond`] |
-//! | leave the cluster, or remove a failed member | [`Serf::leave`], [`Serf::force_leave`] |
+//! | remove a failed member | [`Serf::force_leave`] |
 //! | encrypt, and change keys | `gossip.keys` in [`Config`], [`Serf::keys`] |
-//! | limit what each member may do, and revoke one | `trust`, with the feature of that name |
+//! | limit what each member may do, and revoke one | [`trust`] (feature `trust`) |
 //! | estimate round-trip times | [`Serf::rtt`] |
 //! | decide which nodes may be members, and more | [`Policies`] |
 //! | use gossip without Serf | [`Membership`], with an optional [`Delegate`] |
 //! | use custom types for names or addresses | [`Serf`] with parameters: [`Identity`], [`NodeAddress`] |
 //! | test repeatably, with delay, loss, partitions and crashes | [`transport::Memory`] |
 //! | replace tokio, the network or name resolution | [`runtime`], [`transport`], [`Resolver`] |
+//!
+//! # Features
 //!
 //! | feature | adds |
 //! |---|---|
@@ -68,8 +79,20 @@
 //! [replicated state](manual::state) and [the names of the Go library](manual::coming_from_go).
 //!
 //! The protocol is in the crate `serfdom-proto`, which does no I/O. The module [`proto`] has all of its types.
-//! Log lines go to the `log` crate, with the target `memberlist` for the gossip layer and `serf` for the Serf
-//! layer. Lines of the protocol and of joins have the name of the local node as the key-value pair `node`.
+//!
+//! # Logs and errors
+//!
+//! Log lines go to the `log` crate. Their targets are those of HashiCorp's Serf, so a filter on `serfdom` matches nothing:
+//! `memberlist` is the gossip layer, `serf` is the rest of the node, and `agent` has services, drains and key rotations.
+//! With `env_logger` or `tracing-subscriber`, `RUST_LOG=info,memberlist=warn,serf=warn,agent=warn` leaves only the warnings
+//! and errors of all three. Lines of the protocol and of joins have the local node's name as the key-value pair `node`.
+//!
+//! An error leaves its cause to [`source`](std::error::Error::source), so print the whole chain, for example with `{:#}`
+//! of `anyhow`.
+// docs.rs then shows a badge on each item that needs a feature.
+#![cfg_attr(docsrs, feature(doc_cfg))]
+// This page also links to items of optional features.
+#![cfg_attr(not(all(feature = "config", feature = "trust")), allow(rustdoc::broken_intra_doc_links))]
 #![forbid(unsafe_code)]
 
 // The crate is layered. A module imports only from the layers with a lower number, and from the modules of
@@ -156,13 +179,14 @@ pub mod services {
 #[doc(hidden)]
 #[cfg(feature = "services")]
 pub mod internal {
-    pub use crate::node::serf::calls::split;
-    pub use crate::node::serf::files::{former_name, last_owner};
-    pub use crate::node::serf::services::finder::apply_update;
-    pub use crate::node::serf::services::watch::WatchWriter;
     #[cfg(feature = "trust")]
-    pub use crate::node::serf::{calls::authorize_call, calls::authorize_role, rotation};
-    #[cfg(feature = "services")]
+    pub use crate::node::serf::calls::authorize_call;
+    pub use crate::node::serf::calls::{self, split};
+    pub use crate::node::serf::files::{former_name, last_owner};
+    #[cfg(feature = "trust")]
+    pub use crate::node::serf::rotation;
+    pub use crate::node::serf::services::follower::{CatalogFollower, apply_update};
+    pub use crate::node::serf::services::watch::WatchWriter;
     pub use crate::store::state::LastOwner;
 }
 
@@ -184,10 +208,10 @@ pub use serfdom_proto::swim::{
 #[doc(inline)]
 pub use serfdom_proto::wire::encrypt::Key;
 #[cfg(feature = "config")]
-#[doc(hidden)]
-pub use settings::table as settings_table;
-#[cfg(feature = "config")]
 pub use settings::{InvalidValue, Setting, Settings, SettingsError};
+#[cfg(feature = "config")]
+#[doc(hidden)]
+pub use settings::{reader as settings_reader, table as settings_table};
 pub use stats::{MetricsObserver, MetricsSnapshot, Stats};
 #[doc(hidden)]
 pub use store::files;

@@ -1,5 +1,7 @@
 //! Invitations and roles. A stolen member then cannot send events, announce tags or write values beyond its role.
 //!
+//! Needs the feature `trust`.
+//!
 //! An [`AdminKey`] signs roles and invitations, and no node needs it to run. Each node starts with its
 //! [`Credential`] in [`Config::credential`](crate::proto::serf::Config::credential). It then signs what it sends, and checks
 //! what it receives. Agents use the same credentials, and `docs/reference/security.md` has the rules and their limits.
@@ -123,6 +125,8 @@ pub fn read_credential(text: &str) -> Result<Credential, TrustError> {
 
 impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Reads the roles and the verified members, and changes roles and invitations.
+    ///
+    /// Needs the feature `trust`.
     pub fn trust(&self) -> Trust<'_> {
         Trust { driver: self.driver(), seeded_date: self.clock().seeded_date() }
     }

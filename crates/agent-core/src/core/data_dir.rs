@@ -43,7 +43,7 @@ pub fn check_data_dir(loaded: &mut Loaded) {
         Some(error) => {
             let effect =
                 "the agent will start and take the shared values from its peers, but may reject writes";
-            loaded.report(Kind::Warning, KEY, error, effect);
+            loaded.report(Kind::Warning, KEY, serfdom::text::with_causes(&error), effect);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 
 use serfdom::address::SourceEntry;
-use serfdom::text::clean;
+use serfdom::text::{clean, with_causes};
 use serfdom::{Error, ExchangeError, JoinFailure, JoinFailures, Joined, ResolveError, Serf};
 use serfdom_config::seeds::resolver_flaw;
 use serfdom_support::text::printable;
@@ -23,7 +23,7 @@ pub enum JoinError {
         "a client cannot join exec= or dnssrv+; name an address, or add the entry to 'retry_join' and reload"
     )]
     Source,
-    #[error(transparent)]
+    #[error("{}", as_list(.0))]
     Node(#[from] Error),
 }
 
@@ -93,13 +93,22 @@ pub fn with_hints(mut error: Error) -> Error {
     error
 }
 
+/// The text of HashiCorp's agent, which has a line for each address.
+pub fn as_list(error: &Error) -> String {
+    describe(error, |reasons| format!("\n\t* {}\n\n", reasons.join("\n\t* ")))
+}
+
 /// Formats an error on one line, for the log: `2 errors occurred: failed to join ...; failed to join ...`.
 pub fn on_one_line(error: &Error) -> String {
-    let Error::NotJoined(JoinFailures(failures)) = error else { return printable(&error.to_string()) };
+    printable(&describe(error, |reasons| format!(" {}", reasons.join("; "))))
+}
 
-    let reasons: Vec<String> = failures.iter().map(JoinFailure::to_string).collect();
+fn describe(error: &Error, list: fn(&[String]) -> String) -> String {
+    let Error::NotJoined(JoinFailures(failures)) = error else { return error.to_string() };
+
+    let reasons = Vec::from_iter(failures.iter().map(|failure| with_causes(failure)));
     let errors = if reasons.len() == 1 { "error" } else { "errors" };
-    printable(&format!("{} {errors} occurred: {}", reasons.len(), reasons.join("; ")))
+    format!("{} {errors} occurred:{}", reasons.len(), list(&reasons))
 }
 
 #[cfg(test)]
@@ -113,7 +122,7 @@ mod tests {
         let error_text = |port, reason: &str| {
             let address = Address::new(&[127, 0, 0, 1], port);
             let failure = JoinFailure::Contact { address, reason: ExchangeError::Io(reason.into()) };
-            with_hints(Error::NotJoined(JoinFailures(vec![failure]))).to_string()
+            as_list(&with_hints(Error::NotJoined(JoinFailures(vec![failure]))))
         };
         assert!(error_text(7373, "EOF").contains("EOF (7373 is the RPC port; join "));
         assert!(

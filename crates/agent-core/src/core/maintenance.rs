@@ -15,12 +15,12 @@ use serfdom_client::remote::wire::{
     DRAIN_TIMEOUT, MemberDrain, MemberWeight, RESTART_TIMEOUT, RestartRequest, STATUS_TIMEOUT, UNKNOWN_CALL,
     name,
 };
-use serfdom_discovery::health::{DRAINED_TAG, is_drained};
+use serfdom_discovery::health::DRAINED_TAG;
 use serfdom_discovery::history::action::Action;
 use serfdom_discovery::history::entry::Change;
 use serfdom_discovery::local::error::RegistryError;
 use serfdom_discovery::local::replies::Changed;
-use serfdom_discovery::maintenance::{disabled, service_error, validate_reason, with_sender};
+use serfdom_discovery::maintenance::{service_error, validate_reason};
 use serfdom_discovery::problems::reported::HIDDEN;
 use serfdom_support::text::{logged_name, lossy};
 
@@ -73,7 +73,7 @@ impl Core {
 
         match self.other_member(member) {
             Some(member) => self.pass_on(&member, name::MAINTENANCE_DRAIN, drain, DRAIN_TIMEOUT).await,
-            None => self.apply_drain(local, drain, &drain.reason).await,
+            None => self.apply_drain(local, drain, None).await,
         }
     }
 
@@ -143,21 +143,11 @@ impl Core {
         status
     }
 
-    pub(crate) async fn restart_for_peer(&self, sender: &Name, request: &RestartRequest) -> Result<()> {
-        self.require_remote_maintenance()?;
-        self.restart_own_run(request, &logged_name(sender.as_bytes())).await
-    }
-
     /// Errors and warnings can quote the files, so they stay on this machine.
     pub(crate) async fn reload_for_peer(&self, sender: &Name) -> Result<ReloadReport> {
-        self.require_remote_maintenance()?;
         log::info!(target: "agent", "a member has requested a reload: from={}", logged_name(sender.as_bytes()));
 
-        let mut report = self
-            .reloads
-            .request()
-            .await
-            .map_err(|error| MaintenanceError::new(ErrorKind::Rejected, error))?;
+        let mut report = self.reload_member(None).await?;
         for texts in [&mut report.errors, &mut report.next_start_errors, &mut report.warnings] {
             texts.truncate(1);
             texts.fill(HIDDEN.to_owned());
@@ -165,39 +155,16 @@ impl Core {
         Ok(report)
     }
 
-    pub(crate) async fn drain_for_peer(&self, sender: &Name, drain: &MemberDrain) -> Result<Option<String>> {
-        self.require_remote_maintenance()?;
-        validate_reason(&drain.reason)?;
-
-        let sender = logged_name(sender.as_bytes());
-        let warning = self.apply_drain(self.local(), drain, &with_sender(&drain.reason, &sender)).await?;
-        log::info!(target: "agent", "a member has changed a drain: from={sender} drained={}", drain.drained);
-        Ok(warning)
-    }
-
-    pub(crate) async fn set_weight_for_peer(
-        &self,
-        sender: &Name,
-        change: &MemberWeight,
-    ) -> Result<AppliedWeight> {
-        self.require_remote_maintenance()?;
-
-        let applied = self.apply_weight(self.local(), change, sender, None).await?;
-        let [sender, id] = [sender.as_bytes(), change.service.as_bytes()].map(logged_name);
-        log::info!(target: "agent", "a member has changed a weight: from={sender} service={id} weight={}", applied.weight);
-        Ok(applied)
-    }
-
     /// For a reload.
     pub fn set_remote_maintenance_disabled(&self, is_disabled: bool) {
         self.is_remote_maintenance_disabled.send_replace(is_disabled);
     }
 
-    fn require_remote_maintenance(&self) -> Result<()> {
-        if *self.is_remote_maintenance_disabled.borrow() { Err(disabled(self.name())) } else { Ok(()) }
+    pub(crate) fn is_remote_maintenance_disabled(&self) -> bool {
+        *self.is_remote_maintenance_disabled.borrow()
     }
 
-    async fn restart_own_run(&self, request: &RestartRequest, by: &str) -> Result<()> {
+    pub(crate) async fn restart_own_run(&self, request: &RestartRequest, by: &str) -> Result<()> {
         // The caller has repeated a call whose response was lost.
         if request.run_id != self.run_id() {
             return Ok(());
@@ -213,7 +180,7 @@ impl Core {
         })
     }
 
-    async fn apply_weight(
+    pub(crate) async fn apply_weight(
         &self,
         local: &LocalNode,
         change: &MemberWeight,
@@ -237,16 +204,14 @@ impl Core {
         Ok(applied)
     }
 
-    /// A drain without a text keeps the current reason. `reason` applies in all other cases.
-    async fn apply_drain(
+    /// `sender` is another member.
+    pub(crate) async fn apply_drain(
         &self,
         local: &LocalNode,
         drain: &MemberDrain,
-        reason: &str,
+        sender: Option<&str>,
     ) -> Result<Option<String>> {
-        let kept = if drain.reason.trim().is_empty() { self.current_reason(drain) } else { String::new() };
-        let reason = if kept.is_empty() { reason } else { kept.as_str() };
-
+        let reason = &local.reason_for(drain, sender);
         if let Some(id) = &drain.service {
             let changed = local.set_drain(id, drain.drained, reason).await;
             return changed.map_err(|error| service_error(self.name(), &error));
@@ -261,20 +226,6 @@ impl Core {
             Ok(Changed::Drain { warning }) => Ok(warning),
             Ok(Changed::OtherTags) => Ok(None),
             Err(error) => Err(tags_error(&error)),
-        }
-    }
-
-    /// The reason that the node or the service of a drain has now. Empty if it is not drained.
-    fn current_reason(&self, drain: &MemberDrain) -> String {
-        if let Some(id) = &drain.service {
-            return self.local().drain_reason_of(id);
-        }
-
-        // A reload can end a drain, and leave its reason.
-        if self.serf.member(self.name().clone()).is_some_and(|member| is_drained(&member)) {
-            self.local().announcement().drain_reason
-        } else {
-            String::new()
         }
     }
 }

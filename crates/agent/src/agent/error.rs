@@ -7,9 +7,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serfdom::ConfigError;
+use serfdom::text::with_causes;
 use serfdom::transport::BindError;
 use serfdom::trust::TrustError;
 use serfdom_agent_core::core::data_dir::remedy_if_denied;
+use serfdom_agent_core::core::join::as_list;
 use serfdom_agent_core::core::local::error::TagsError;
 use serfdom_agent_core::core::trust::INVITE_ANEW;
 use serfdom_config::Diagnostic;
@@ -70,8 +72,8 @@ pub enum StartError {
     #[error("Error starting mDNS listener: {0}")]
     Discovery(#[from] DiscoveryError),
     /// No address of `start_join` has answered.
-    #[error(transparent)]
-    Join(serfdom::Error),
+    #[error("{}", as_list(.0))]
+    Join(#[source] serfdom::Error),
     /// The file that stores an exclusion of members cannot be read. The agent has not changed it.
     #[error(
         "Failed to restore the exclusion of members: {reason}\n    ({})",
@@ -121,12 +123,15 @@ fn node_message(error: &serfdom::StartError) -> String {
     let text = match error {
         serfdom::StartError::Bind(cause) => {
             let step = "Could not set up network transport: failed to obtain an address";
-            format!("Failed to create memberlist: {step}: {cause}")
+            format!("Failed to create memberlist: {step}: {}", with_causes(cause))
         }
         serfdom::StartError::Advertise(cause) => {
-            format!("Failed to create memberlist: failed to get final advertise address: {cause}")
+            format!(
+                "Failed to create memberlist: failed to get final advertise address: {}",
+                with_causes(cause)
+            )
         }
-        error => error.to_string(),
+        error => with_causes(error),
     };
 
     let message = format!("Failed to start the Serf agent: Error creating Serf: {text}");

@@ -18,7 +18,6 @@ use serfdom_agent_core::core::local::task::{RestoredTags, StartingNode};
 use serfdom_agent_core::core::{Core, Parts};
 use serfdom_agent_core::doctor::original::has_running_original;
 use serfdom_agent_core::history::History;
-use serfdom_agent_core::operations::peers;
 use serfdom_agent_core::telemetry;
 use serfdom_agent_core::telemetry::{Collectors, Telemetry};
 use serfdom_config::seeds::JoinList;
@@ -284,7 +283,7 @@ impl Starting {
                 .map(|sockets| DnsServer::start(core.clone(), sockets, dns_datacenter, config.dns_answers)),
         };
 
-        spawn(peers::serve(core.clone(), requests));
+        serfdom::internal::calls::serve(core.clone(), requests);
         spawn(aliases::follow(core.clone()));
         spawn(core.clone().announce_problems());
 

@@ -7,10 +7,10 @@ use serde_json::value::RawValue;
 use serde_json::{Deserializer, Value};
 use serfdom::proto::trees::sort_by_key;
 use serfdom::text::json::cause;
+use serfdom::text::members;
 
 use super::hcl;
 use crate::diagnostic::Location;
-use crate::members;
 use crate::position::{Cursor, location_of, without_position};
 
 /// The definitions are in Consul's order: those of `services` precede that of `service`, and likewise for checks.

@@ -41,7 +41,11 @@ pub(super) fn library_settings(collector: &mut Collector) -> serfdom::Settings {
         if keys::row(&key).is_none_or(|row| row.owner != Owner::Agent)
             && let Err(error) = library_settings.set(&key, value)
         {
-            collector.reject(&key, format!("Invalid gossip settings: {error}"), "");
+            collector.reject(
+                &key,
+                format!("Invalid gossip settings: {}", serfdom::text::with_causes(&error)),
+                "",
+            );
         }
     }
     library_settings

@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use serfdom::address::COMMAND_PREFIX;
+use serfdom::settings_reader::{self as reader, Content};
 use serfdom::settings_table::{
     Row, ValueType, Variable, VariableError, {self as table},
 };
 use serfdom::text;
 use serfdom::text::json::describe;
+use serfdom::text::members::duplicate_warning;
 use serfdom::text::{SecretError, variable};
 use serfdom_support::files;
 use serfdom_support::files::FileError;
@@ -18,7 +20,6 @@ use serfdom_support::text::{logged_name, nearest};
 use super::handlers;
 use crate::collector::Collector;
 use crate::diagnostic::{Diagnostic, Kind, Location};
-use crate::members::duplicate_warning;
 use crate::normalize::normalize;
 use crate::validate::{ValueError, accepts};
 
@@ -74,26 +75,21 @@ fn insert(
     location: &Location,
 ) -> Result<(), Error> {
     let row = variable.row;
-    let value = match value.to_str() {
-        Some(path) if variable.names_file => read_secret(row.variable_text(path).as_ref())?,
-        None if variable.names_file => read_secret(value.as_ref())?,
-        None => return Err(Error::NotUtf8),
-        Some(written) if row.variable_text(written).is_empty() => return Ok(()),
-        Some(written) => {
-            if let Some(reason) = row.reason_to_ignore(row.variable_text(written)) {
-                collector.report_at(
-                    Kind::Warning,
-                    location,
-                    row.key,
-                    format!("is ignored, because {reason}"),
-                );
-                return Ok(());
-            }
+    let written = value.to_str().unwrap_or_default();
+    let value = match reader::variable(variable, value) {
+        Content::Blank => return Ok(()),
+        Content::Path(path) => read_secret(path)?,
+        Content::Foreign(reason) => {
+            collector.report_at(Kind::Warning, location, row.key, format!("is ignored, because {reason}"));
+            return Ok(());
+        }
+        Content::Text(_) => {
             if let Some(text) = ambiguity_warning(row, written) {
                 collector.report_at(Kind::Warning, location, row.key, text);
             }
             decode(row, written)?
         }
+        _ => return Err(Error::NotUtf8),
     };
 
     let value = normalize(row.key, value)?;

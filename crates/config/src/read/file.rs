@@ -1,25 +1,25 @@
 //! Configuration files: decodes them into values with their places.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
-use serde_json::{Deserializer, Value, json};
-use serfdom::text::Encoding;
+use serde_json::{Value, json};
+use serfdom::settings_reader::{self as reader, Entry, Meaning};
 use serfdom::text::json::{cause, has_only_comments, without_comments};
+use serfdom::text::{Encoding, members};
 use serfdom::{settings_table as table, text};
 use serfdom_support::files;
 use serfdom_support::text::{logged_name, nearest};
 
 use crate::collector::Collector;
 use crate::diagnostic::{Diagnostic, Kind, Location};
-use crate::members::Member;
+use crate::keys;
 use crate::normalize::normalize;
 use crate::position::{Cursor, location_of, without_position};
 use crate::validate::accepts;
-use crate::{keys, members};
 
 /// After this many errors, the rest of a file is skipped.
 const ERRORS_MAX: usize = 100;
@@ -55,9 +55,8 @@ fn decode(collector: &mut Collector, path: &Path, content: &[u8]) {
     }
 
     let text = &*without_comments(&file.text);
-    let mut input = Deserializer::from_str(text);
-    let members = match members::read(&mut input) {
-        Ok(members) => members,
+    let (entries, trailing_text) = match reader::file(text) {
+        Ok(read) => read,
         Err(error) => {
             let location = location_of(&error, path);
             let remedy = cause(text, &error).unwrap_or_default();
@@ -66,9 +65,9 @@ fn decode(collector: &mut Collector, path: &Path, content: &[u8]) {
     };
 
     let mut decoder = Decoder { collector, path: path.into(), text, errors: 0, cursor: Cursor::START };
-    decoder.decode_object("", "", &members);
+    decoder.decode_object("", "", &entries);
 
-    if let Err(error) = input.end() {
+    if let Some(error) = trailing_text {
         let text = "text after the configuration object is ignored";
         collector.report_source(Kind::Warning, &location_of(&error, path), text, "");
     }
@@ -85,63 +84,45 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    /// Decodes the members of an object. Keys match in any case. If a key is repeated, the last value is
-    /// used. `parent` is the canonical prefix of the keys, `written` the prefix as written.
-    fn decode_object(&mut self, parent: &str, written: &str, members: &[Member<'_>]) {
-        let known = keys_in(parent);
-        let objects = table::objects();
-
-        let mut member_keys = Vec::new();
-        let mut last_indices = BTreeMap::new();
-        for (index, member) in members.iter().enumerate() {
-            // Keys with invalid escapes are unknown keys.
-            let key: String = serde_json::from_str(member.key.get()).unwrap_or_default();
-            last_indices.insert(key.to_ascii_lowercase(), index);
-            member_keys.push(key);
-        }
-
+    /// `parent` is the canonical prefix of the keys, and `written` the prefix as written.
+    fn decode_object(&mut self, parent: &str, written: &str, entries: &[Entry<'_>]) {
         let mut repeated = BTreeSet::new();
-        for (index, member) in members.iter().enumerate() {
+        for Entry { key, member, meaning, is_repeated, last_spelling, .. } in entries {
             if self.errors >= ERRORS_MAX {
                 return;
             }
 
-            let key = &member_keys[index];
-            if let Some(text) = serfdom::Settings::removed_key_warning(&format!("{parent}{key}")) {
-                self.warn(member.key, text);
-                continue;
-            }
-
             let shown = logged_name(format!("{written}{key}").as_bytes());
-            let Some(&name) = known.iter().find(|name| name.eq_ignore_ascii_case(key)) else {
-                let mut hint = nearest_key(key, parent).map(|key| format!("; did you mean '{key}'?"));
-                if parent.is_empty() && matches!(key.as_str(), "service" | "check") {
-                    hint.get_or_insert_default().push_str(" Consul's files belong in 'consul_config_dir'");
+            match meaning {
+                Meaning::Removed(text) => self.warn(member.key, text.clone()),
+                Meaning::Row(_) | Meaning::Object(..) if last_spelling != key => {
+                    let text = format!(
+                        "'{shown}' is the same key as '{written}{last_spelling}'; remove one of them"
+                    );
+                    self.reject(member.key, "", text);
                 }
-                self.reject(
-                    member.key,
-                    "",
-                    format!("'{shown}' is not a known key{}", hint.unwrap_or_default()),
-                );
-                continue;
-            };
-
-            let last_index = last_indices[&key.to_ascii_lowercase()];
-            let last_key = &member_keys[last_index];
-            if last_key != key {
-                let text = format!("'{shown}' is the same key as '{written}{last_key}'; remove one of them");
-                self.reject(member.key, "", text);
-            } else if index < last_index {
-                if repeated.insert(name) {
-                    self.warn(member.key, format!("duplicate key '{shown}'; the last value is used"));
+                Meaning::Row(_) | Meaning::Object(..) if *is_repeated => {
+                    if repeated.insert(key) {
+                        self.warn(member.key, format!("duplicate key '{shown}'; the last value is used"));
+                    }
                 }
-            } else if parent.is_empty() && objects.contains(&name) {
-                match members::read(member.value) {
-                    Ok(inner) => self.decode_object(&format!("{name}."), &format!("{shown}."), &inner),
-                    Err(error) => self.reject(member.value, &shown, without_position(&error)),
+                Meaning::Row(row) => self.decode_value(row.key, member.value),
+                Meaning::Object(name, Ok(inner)) => {
+                    self.decode_object(&format!("{name}."), &format!("{shown}."), inner)
                 }
-            } else {
-                self.decode_value(&format!("{parent}{name}"), member.value);
+                Meaning::Object(_, Err(error)) => self.reject(member.value, &shown, without_position(error)),
+                _ => {
+                    let mut hint = nearest_key(key, parent).map(|key| format!("; did you mean '{key}'?"));
+                    if parent.is_empty() && matches!(key.as_str(), "service" | "check") {
+                        hint.get_or_insert_default()
+                            .push_str(" Consul's files belong in 'consul_config_dir'");
+                    }
+                    self.reject(
+                        member.key,
+                        "",
+                        format!("'{shown}' is not a known key{}", hint.unwrap_or_default()),
+                    );
+                }
             }
         }
     }

@@ -177,7 +177,7 @@ impl AddressWatch {
                 // A new IPv6 address cannot be bound for about a second, so the next check tries again.
                 let bound = SocketAddr::new(next.ip, self.addresses.lock().bound.port());
                 if let Err(error) = transport.rebind(bound) {
-                    log::debug!(target: "serf", "{error}");
+                    log::debug!(target: "serf", "{}", crate::error_text::with_causes(&error));
                     return false;
                 }
                 self.addresses.lock().bound = bound;

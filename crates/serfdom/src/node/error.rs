@@ -40,20 +40,20 @@ pub enum StartError {
         reason: ConversionError,
     },
     /// The file at [`Config::snapshot_path`](crate::Config::snapshot_path) cannot be opened or read.
-    #[error("Failed to setup snapshot: {0}")]
+    #[error("Failed to setup snapshot")]
     Snapshot(#[from] SnapshotError),
     /// The sockets cannot be bound, for example because the port is in use.
     #[error(transparent)]
     Bind(#[from] BindError),
     /// The node is bound to a wildcard address and found no address to advertise. Set
     /// [`Config::advertise`](crate::Config::advertise).
-    #[error("failed to get advertise address: {0}")]
+    #[error("failed to get advertise address")]
     Advertise(#[from] AdvertiseError),
     /// No runtime is configured, and the caller is not in a tokio runtime.
     #[error(transparent)]
     Runtime(#[from] NoRuntime),
     /// The operating system did not provide the seed for the node's random numbers.
-    #[error("the operating system returned no random bytes: {0}")]
+    #[error("the operating system returned no random bytes")]
     Randomness(#[source] io::Error),
     /// The directory at [`Config::data_dir`](crate::Config::data_dir) cannot be used.
     #[error(transparent)]

@@ -4,6 +4,7 @@ use std::{error, fmt};
 
 use serfdom_proto::swim::{Address, ExchangeError, Peer, SeedCommand};
 
+use crate::error_text::with_causes;
 use crate::identity::ConversionError;
 use crate::resolve::{Resolution, ResolveError};
 
@@ -29,7 +30,7 @@ impl Joined {
 #[non_exhaustive]
 pub enum JoinFailure {
     /// The address could not be resolved.
-    #[error("failed to resolve {address}: {reason}")]
+    #[error("failed to resolve {address}")]
     Resolve {
         /// The address as it was passed to the join.
         address: String,
@@ -38,7 +39,7 @@ pub enum JoinFailure {
         reason: ResolveError,
     },
     /// The push/pull with a node failed.
-    #[error("failed to join {address}: {reason}")]
+    #[error("failed to join {address}")]
     Contact {
         /// The resolved address of the node.
         address: Address,
@@ -48,8 +49,8 @@ pub enum JoinFailure {
     },
 }
 
-/// All failures of a join that contacted no node. The message has one line for each, as that of HashiCorp's
-/// Serf. The source is the first failure.
+/// All failures of a join that contacted no node. The source is the first failure, and the message names
+/// the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinFailures(
     /// The failures, in the order of the addresses.
@@ -64,14 +65,9 @@ impl error::Error for JoinFailures {
 
 impl fmt::Display for JoinFailures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let count = self.0.len();
-        let noun = if count == 1 { "error" } else { "errors" };
-        writeln!(f, "{count} {noun} occurred:")?;
-
-        for failure in &self.0 {
-            writeln!(f, "\t* {failure}")?;
-        }
-        writeln!(f)
+        f.write_str("no node could be joined")?;
+        let others = Vec::from_iter(self.0.iter().skip(1).map(|failure| with_causes(failure)));
+        if others.is_empty() { Ok(()) } else { write!(f, " (also: {})", others.join("; ")) }
     }
 }
 
@@ -182,10 +178,9 @@ mod tests {
         assert_eq!(targets.peers().len(), 2);
         let error = targets.finish(vec![], vec![refused(2), refused(1)]).unwrap_err();
         assert_eq!(
-            error.to_string(),
-            "3 errors occurred:\n\t* failed to join 127.0.0.1:1: refused\n\
-             \t* failed to resolve /x: empty node name provided\n\
-             \t* failed to join 127.0.0.1:2: refused\n\n"
+            with_causes(&error),
+            "no node could be joined (also: failed to resolve /x: empty node name provided; \
+             failed to join 127.0.0.1:2: refused): failed to join 127.0.0.1:1: refused"
         );
     }
 
@@ -199,11 +194,7 @@ mod tests {
         targets.retain(odd);
         assert_eq!(targets.peers().len(), 1);
         let error = targets.finish(vec![], vec![refused(1)]).unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "2 errors occurred:\n\t* failed to join 127.0.0.1:1: refused\n\
-             \t* failed to resolve 127.0.0.1:2: address 127.0.0.1:2: even\n\n"
-        );
+        assert_eq!(with_causes(&error.0[1]), "failed to resolve 127.0.0.1:2: address 127.0.0.1:2: even");
     }
 
     #[tokio::test]

@@ -17,6 +17,8 @@ use crate::net::{Boxed, Connecting, Connection, Datagrams, Listener, for_socket,
 /// The global executor of [smol](https://docs.rs/smol). It has its own threads: `SMOL_THREADS` sets their
 /// number, which defaults to 1.
 ///
+/// Needs the feature `smol`.
+///
 /// ```no_run
 /// use std::sync::Arc;
 ///

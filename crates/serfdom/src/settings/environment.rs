@@ -1,7 +1,8 @@
 //! Settings from environment variables, such as `SERF_NODE_NAME` for `node_name`.
 
 use std::env;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
 
 use serde_json::Value;
 use serfdom_proto::serf::is_site_name;
@@ -9,6 +10,7 @@ use serfdom_proto::serf::is_site_name;
 use super::error::{SettingsError, ValueError, VariableError};
 use super::field::Field;
 use super::file::read;
+use super::reader::{self, Content};
 use super::removed;
 use super::row::{Effect, Row};
 use super::table::{self, Variable};
@@ -54,35 +56,31 @@ impl Settings {
             let Some(name) = name.to_str().map(text::trim).filter(|name| name.starts_with("SERF_")) else {
                 continue;
             };
-            self.variable(name, value.to_str()).map_err(|error| SettingsError::new(name, error))?;
+            self.variable(name, &value).map_err(|error| SettingsError::new(name, error))?;
         }
         Ok(self)
     }
 
-    /// Adds one variable. `value` is `None` if it is not UTF-8, which is an error only for a known variable.
-    fn variable(&mut self, name: &str, value: Option<&str>) -> Result<(), ValueError> {
-        let Some(Variable { row, names_file }) = table::variable(name) else {
+    fn variable(&mut self, name: &str, value: &OsStr) -> Result<(), ValueError> {
+        let Some(variable @ Variable { row, .. }) = table::variable(name) else {
             return self.unknown_variable(name);
         };
 
-        let text = value.map(|written| row.variable_text(written)).ok_or(ValueError::NotUtf8);
-        match (row.effect, text) {
-            (Effect::Field(_), path) if names_file => self.add(row, row.key, read_secret(path?)?)?,
-            (Effect::Field(_) | Effect::Shared(_), Ok("")) => {}
-            (Effect::Field(field), text) => self.field_variable(row, field, name, text?)?,
-            (Effect::Shared(_), Ok(text)) => self.add_or_warn(row, name, join_value(row, text)),
-            (Effect::Shared(_), Err(error)) => self.warn_of_invalid(row, name, &error),
+        match (row.effect, reader::variable(variable, value)) {
             (Effect::Warning(reason), _) => self.ignore(name, reason),
             (Effect::Error(remedy), _) => return Err(ValueError::AgentOnly { remedy }),
+            (_, Content::Blank) => {}
+            (_, Content::Foreign(reason)) => self.ignore(name, reason),
+            (_, Content::Path(path)) => self.add(row, row.key, read_secret(path)?)?,
+            (Effect::Field(field), Content::Text(text)) => self.field_variable(row, field, name, text)?,
+            (Effect::Field(_), Content::NotUtf8) => return Err(ValueError::NotUtf8),
+            (Effect::Shared(_), Content::Text(text)) => self.add_or_warn(row, name, join_value(row, text)),
+            (Effect::Shared(_), Content::NotUtf8) => self.warn_of_invalid(row, name, &ValueError::NotUtf8),
         }
         Ok(())
     }
 
     fn field_variable(&mut self, row: &Row, field: Field, name: &str, text: &str) -> Result<(), ValueError> {
-        if let Some(reason) = row.reason_to_ignore(text) {
-            self.ignore(name, reason);
-            return Ok(());
-        }
         if row.value_type == ValueType::Tags
             && let Some(warning) = variable::tags_warning(text)
         {
@@ -116,10 +114,8 @@ fn join_value(row: &Row, text: &str) -> Value {
     value.unwrap_or_else(|| text.into())
 }
 
-fn read_secret(path: &str) -> Result<Value, ValueError> {
-    let content = read(path.as_ref());
-    let content = content.map_err(|source| ValueError::UnreadableFile { path: path.to_owned(), source })?;
-    let secret =
-        text::secret(&content).map_err(|source| ValueError::NoSecret { path: path.to_owned(), source })?;
-    Ok(secret.into())
+fn read_secret(file: &Path) -> Result<Value, ValueError> {
+    let path = || file.display().to_string();
+    let content = read(file).map_err(|source| ValueError::UnreadableFile { path: path(), source })?;
+    Ok(text::secret(&content).map_err(|source| ValueError::NoSecret { path: path(), source })?.into())
 }

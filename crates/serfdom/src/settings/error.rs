@@ -6,6 +6,8 @@ use crate::duration::DurationError;
 use crate::text::SecretError;
 
 /// Why settings are invalid, and how to correct them.
+///
+/// Needs the feature `config`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {reason}")]
 pub struct SettingsError {
@@ -22,10 +24,12 @@ impl SettingsError {
 }
 
 /// Why a value is invalid. The message does not include the key.
+///
+/// Needs the feature `config`.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::From, thiserror::Error)]
 pub enum InvalidValue {
     /// The text is not a duration.
-    #[error("must be a duration such as \"200ms\" or \"1m30s\": {0}")]
+    #[error("must be a duration such as \"200ms\" or \"1m30s\"")]
     Duration(#[source] DurationError),
     /// The value has the wrong type, is out of range, or is invalid in another way.
     #[error("{0}")]
@@ -35,7 +39,7 @@ pub enum InvalidValue {
 /// The causes of an [`InvalidValue`], which is exhaustive and has most of them as a text.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ValueError {
-    #[error("{}", InvalidValue::Duration(.0.clone()))]
+    #[error("{}: {_0}", InvalidValue::Duration(.0.clone()))]
     Duration(#[from] DurationError),
     #[error("must be {expected}, not {given}")]
     Unexpected { expected: String, given: String },

@@ -1,5 +1,6 @@
 //! Settings from JSON in the format of the agent's configuration files.
 
+use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
@@ -7,9 +8,10 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::error::{SettingsError, ValueError};
-use super::row::{AGENT_ONLY, Effect};
+use super::reader::{self, Entry, Meaning};
+use super::row::{AGENT_ONLY, Effect, Row};
+use super::table;
 use super::values::Settings;
-use super::{removed, table};
 use crate::text::{self, json};
 
 /// Limit for the size of a settings file, in bytes. Real files are far smaller.
@@ -44,62 +46,64 @@ impl Settings {
         }
 
         let text = &*json::without_comments(text);
-        let mut values = serde_json::Deserializer::from_str(text).into_iter::<Value>();
-        let value = values.next().unwrap_or_else(|| serde_json::from_str(text));
-        let object = match value.map_err(|error| SettingsError::new(source, json::describe(text, &error)))? {
-            Value::Object(object) => object,
-            Value::Null => serde_json::Map::new(),
-            _ => return Err(SettingsError::new(source, "must be an object: {\"node_name\": ...}")),
-        };
-        if values.next().is_some() {
+        let (entries, trailing_text) = reader::file(text).map_err(|error| match error.is_data() {
+            true => SettingsError::new(source, "must be an object: {\"node_name\": ...}"),
+            false => SettingsError::new(source, json::describe(text, &error)),
+        })?;
+        if trailing_text.is_some() {
             self.warn(source, "text after the configuration object is ignored");
         }
-        for (key, value) in object {
-            match value {
-                value if !key.eq_ignore_ascii_case("gossip") => self.entry(prefix, &key, value)?,
-                Value::Object(gossip) => {
-                    for (key, value) in gossip {
-                        self.entry(prefix, &format!("gossip.{key}"), value)?;
-                    }
-                }
-                Value::Null => {}
-                _ => return Err(SettingsError::new(format!("{prefix}gossip"), "must be an object")),
-            }
-        }
+        self.entries(prefix, entries)?;
         Ok(self)
     }
 
-    fn entry(&mut self, prefix: &str, key: &str, value: Value) -> Result<(), SettingsError> {
-        let place = format!("{prefix}{key}");
-        self.member(key, &place, value).map_err(|error| SettingsError::new(place, error))
-    }
+    fn entries(&mut self, prefix: &str, entries: Vec<Entry<'_>>) -> Result<(), SettingsError> {
+        for Entry { key, member, meaning, .. } in entries.into_iter().filter(|entry| !entry.is_repeated) {
+            let place = format!("{prefix}{key}");
+            let failed = |reason: &dyn Display| SettingsError::new(&place, reason);
+            let value: Value = serde_json::from_str(member.value.get()).map_err(|error| failed(&error))?;
 
-    fn member(&mut self, key: &str, place: &str, value: Value) -> Result<(), ValueError> {
-        if let Some(warning) = removed::warning(key) {
-            self.warn(place, warning);
-            return Ok(());
-        }
-
-        let is_set = !value.is_null() && value != "";
-        // All objects but `gossip` concern only the agent.
-        if table::objects().iter().any(|object| object.eq_ignore_ascii_case(key)) {
-            if is_set {
-                self.ignore(place, AGENT_ONLY);
-            }
-            return Ok(());
-        }
-
-        let row = table::find(key).filter(|row| row.is_gossip() || !key.contains('.'));
-        let row = row.ok_or(ValueError::UnknownKey)?;
-        match row.effect {
-            Effect::Field(_) => self.add(row, place, value)?,
-            Effect::Shared(_) => self.add_or_warn(row, place, value),
-            Effect::Warning(reason) if is_set => self.ignore(place, reason),
-            Effect::Error(remedy) if is_set => return Err(ValueError::AgentOnly { remedy }),
-            Effect::Warning(_) | Effect::Error(_) => {}
+            let row = match meaning {
+                Meaning::Row(row) => Some(row),
+                Meaning::Object("gossip", inner) => {
+                    self.entries(
+                        &format!("{prefix}gossip."),
+                        inner.map_err(|_| failed(&"must be an object"))?,
+                    )?;
+                    continue;
+                }
+                Meaning::Object(..) if is_empty(&value) => continue,
+                Meaning::Object(..) => {
+                    self.ignore(&place, AGENT_ONLY);
+                    continue;
+                }
+                Meaning::Removed(warning) => {
+                    self.warn(&place, warning);
+                    continue;
+                }
+                // Unlike the agent, the library takes `gossip.KEY` outside of the object too.
+                Meaning::Unknown => table::find(&key).filter(|row| row.is_gossip() && !prefix.ends_with('.')),
+            };
+            row.map_or(Err(ValueError::UnknownKey), |row| self.member(row, &place, value))
+                .map_err(|it| failed(&it))?;
         }
         Ok(())
     }
+
+    fn member(&mut self, row: &Row, place: &str, value: Value) -> Result<(), ValueError> {
+        match row.effect {
+            Effect::Field(_) => self.add(row, place, value)?,
+            Effect::Shared(_) => self.add_or_warn(row, place, value),
+            _ if is_empty(&value) => {}
+            Effect::Warning(reason) => self.ignore(place, reason),
+            Effect::Error(remedy) => return Err(ValueError::AgentOnly { remedy }),
+        }
+        Ok(())
+    }
+}
+
+fn is_empty(value: &Value) -> bool {
+    value.is_null() || value == ""
 }
 
 /// Reads a file up to [`FILE_MAX`], because a device or pipe may be endless.

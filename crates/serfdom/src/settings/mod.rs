@@ -7,6 +7,7 @@ mod file;
 mod invitation;
 mod node;
 mod parse;
+pub mod reader;
 mod removed;
 mod row;
 mod setters;

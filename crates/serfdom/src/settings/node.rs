@@ -130,6 +130,8 @@ impl Settings {
 impl Config {
     /// Reads the configuration from the environment, such as `SERF_NODE_NAME=web-1`; see [`Settings`].
     ///
+    /// Needs the feature `config`.
+    ///
     /// # Errors
     /// See [`Settings::env`] and [`Settings::config`].
     pub fn from_env() -> Result<Self, SettingsError> {
@@ -138,6 +140,8 @@ impl Config {
 
     /// Reads the configuration from a JSON object; see [`Settings`].
     ///
+    /// Needs the feature `config`.
+    ///
     /// # Errors
     /// See [`Settings::json`] and [`Settings::config`].
     pub fn from_json(text: &str) -> Result<Self, SettingsError> {
@@ -145,6 +149,8 @@ impl Config {
     }
 
     /// Reads the configuration from a file, which can be an agent's configuration file; see [`Settings`].
+    ///
+    /// Needs the feature `config`.
     ///
     /// # Errors
     /// See [`Settings::file`] and [`Settings::config`].

@@ -13,6 +13,8 @@ pub(super) static SETTINGS: LazyLock<Vec<Setting>> =
     LazyLock::new(|| table::rows().filter_map(Setting::of).collect());
 
 /// A setting of a node: a key of the agent's configuration files that sets a field of [`Config`].
+///
+/// Needs the feature `config`.
 #[derive(Debug)]
 pub struct Setting {
     /// The key with its parent, such as `gossip.probe_interval`.

@@ -223,7 +223,7 @@ pub static GROUPS: &[Group] = &[
             .verbatim().reloads(),
         agent("tls_key_file", Type::Text, "PEM file with the private key of that certificate").verbatim().reloads(),
         shared("disable_remote_maintenance", Type::Boolean, setters::disable_remote_maintenance,
-            "reject [drains, weights and restarts](security.md#remote-maintenance) that other members request")
+            "reject [drains, weights, reloads and restarts](security.md#remote-maintenance) that other members request")
             .reloads().switch("disable-remote-maintenance", "Do not let other members drain this node, \
                 change its weights or restart it."),
     ] },

@@ -15,6 +15,8 @@ use crate::config::Config;
 /// Values for a [`Config`] from files and the environment. A later value replaces an earlier one for the same key, but
 /// tags are merged. `null`, an empty duration and, outside of `gossip`, zero and empty strings leave the default.
 ///
+/// Needs the feature `config`.
+///
 /// The keys are those of the agent's configuration files that concern a node, such as `node_name`, `bind`,
 /// `profile`, `tags`, `encrypt_key` or `gossip.probe_interval`; see [`Settings::keys`]. `start_join`, `retry_join`,
 /// `retry_interval` and `retry_max_attempts` set [`Config::join`], and `replay_on_join` sets `replay_events`. An agent's

@@ -6,12 +6,15 @@
 mod encoding;
 #[cfg(any(feature = "config", feature = "trust"))]
 pub mod json;
+#[cfg(feature = "config")]
+pub mod members;
 pub mod variable;
 
 #[doc(inline)]
 pub use serfdom_proto::text::{logged_name, printable, quote};
 
 pub use self::encoding::{Decoded, Encoding, decode};
+pub use crate::error_text::with_causes;
 
 /// Opening quotes with their closing ones.
 const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’'), ('„', '“')];

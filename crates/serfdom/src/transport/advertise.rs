@@ -36,7 +36,7 @@ impl Interface {
 #[non_exhaustive]
 pub enum AdvertiseError {
     /// The operating system did not list the interfaces.
-    #[error("failed to get interface addresses: {0}")]
+    #[error("failed to get interface addresses")]
     Interfaces(#[from] io::Error),
     /// The node is bound to a wildcard address, and this host has no private address.
     #[error("no private IP address found, and explicit IP not provided")]

@@ -26,6 +26,8 @@ use crate::text;
 /// A node's certificate and private key, and the certificate authority whose certificates it accepts. Cloning
 /// is cheap, and [`Credentials::replace`] changes all clones.
 ///
+/// Needs the feature `tls` or `quic`.
+///
 /// ```no_run
 /// # use serfdom::{Config, transport::{Credentials, Tls}};
 /// let credentials = Credentials::from_files("web-1.pem", "web-1.key", "ca.pem")?.bind_names(true);
@@ -59,7 +61,7 @@ struct Loaded {
 /// Credentials that cannot be used, or that peers would reject. The source is the error of the operating
 /// system, of the parser or of rustls, or a [`PeerVerificationError`].
 #[derive(Debug, thiserror::Error)]
-#[error("{place}: {source}")]
+#[error("cannot use {place}")]
 pub struct CredentialsError {
     /// The file, or the name of the argument.
     place: String,
@@ -73,16 +75,15 @@ impl CredentialsError {
 }
 
 /// One end of a connection does not trust the other. No gossip was exchanged on the connection.
-#[derive(Debug, Clone, thiserror::Error)]
-#[error("{source}{}", self.hint())]
+#[derive(Debug, Clone, derive_more::From, thiserror::Error)]
+#[error("{reason}{}", self.hint())]
 pub struct PeerVerificationError {
-    #[from]
-    source: Error,
+    reason: Error,
 }
 
 impl PeerVerificationError {
     fn hint(&self) -> &'static str {
-        match &self.source {
+        match &self.reason {
             Error::InvalidCertificate(err) => hint(err.clone().into()),
             Error::NoCertificatesPresented => hint(Alert::CertificateRequired),
             _ => "",
@@ -256,7 +257,7 @@ impl Credentials {
             let mut next = Duration::from_secs(24 * 60 * 60);
             // The verifier checks the time first, and its error contains the expiry time.
             let end_of_time = UnixTime::since_unix_epoch(Duration::from_secs(1 << 40));
-            let late = loaded.verify(&peer.0, end_of_time).map_err(|err| err.source);
+            let late = loaded.verify(&peer.0, end_of_time).map_err(|err| err.reason);
             if let Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) = late {
                 // The certificate is valid until the end of its last second.
                 let left = not_after.as_secs().saturating_sub(UnixTime::now().as_secs()) + 1;

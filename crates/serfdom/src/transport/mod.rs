@@ -26,7 +26,6 @@ pub use self::tls::Tls;
 #[doc(hidden)]
 pub use self::udp_tcp::KeptUdpTcp;
 pub use self::udp_tcp::UdpTcp;
-use crate::error_text;
 use crate::net::{Datagrams, Dialer, Listener};
 use crate::runtime::Runtime;
 use crate::runtime::sealed::Sealed;
@@ -115,7 +114,7 @@ pub struct Sockets {
 #[non_exhaustive]
 pub enum BindError {
     /// The socket for streams could not be bound, for example because the port is in use.
-    #[error("failed to start TCP listener on {:?} port {}: listen tcp {addr}: {}", addr.ip().to_string(), addr.port(), error_text::call("bind", source))]
+    #[error("failed to start TCP listener on {:?} port {}: listen tcp {addr}: bind", addr.ip().to_string(), addr.port())]
     Tcp {
         /// The address that the socket was to be bound to.
         addr: SocketAddr,
@@ -123,7 +122,7 @@ pub enum BindError {
         source: io::Error,
     },
     /// The socket for datagrams could not be bound.
-    #[error("failed to start UDP listener on {:?} port {}: listen udp {addr}: {}", addr.ip().to_string(), addr.port(), error_text::call("bind", source))]
+    #[error("failed to start UDP listener on {:?} port {}: listen udp {addr}: bind", addr.ip().to_string(), addr.port())]
     Udp {
         /// The address that the socket was to be bound to.
         addr: SocketAddr,
@@ -131,10 +130,10 @@ pub enum BindError {
         source: io::Error,
     },
     /// The operating system rejected every size of the receive buffer.
-    #[error("failed to resize UDP buffer: {}", error_text::call("setsockopt", .0))]
+    #[error("failed to resize UDP buffer: setsockopt")]
     ReceiveBuffer(#[source] io::Error),
     /// The transport could not be set up for a reason other than its sockets.
-    #[error("failed to start the transport on {addr}: {source}")]
+    #[error("failed to start the transport on {addr}")]
     Transport {
         /// The requested address.
         addr: SocketAddr,

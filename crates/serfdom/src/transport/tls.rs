@@ -20,6 +20,8 @@ const PROTOCOL: &[u8] = b"serf-tls/1";
 
 /// TLS 1.3 over TCP with certificates at both ends, and plain UDP on the same port.
 ///
+/// Needs the feature `tls`.
+///
 /// The handshake of an accepted connection runs when the driver serves the connection. It counts towards the
 /// [`stream_timeout`](serfdom_proto::swim::Config::stream_timeout). Before that, a connection needs only a
 /// socket and a few hundred bytes. Sessions are not resumed, so every stream verifies the certificates again.

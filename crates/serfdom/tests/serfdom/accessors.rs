@@ -63,3 +63,22 @@ async fn failed_join_has_its_first_failure_as_the_source() {
     let reason = failure.source().unwrap().downcast_ref();
     assert!(matches!(reason, Some(ExchangeError::ConnectionRefused(_))), "{reason:?}");
 }
+
+#[tokio::test]
+async fn chain_of_an_error_names_its_cause_once() {
+    let directory = serfdom_testing::Directory::new();
+    let below_a_file = Some(directory.write("file", "").join("below"));
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let config = || Config { bind: ([127, 0, 0, 1], 0).into(), ..Config::local("a") };
+
+    for (config, cause) in [
+        (Config { snapshot_path: below_a_file.clone(), ..config() }, "not a directory"),
+        (Config { data_dir: below_a_file, ..config() }, "not a directory"),
+        (Config { bind: taken.local_addr().unwrap(), ..config() }, "already in use"),
+    ] {
+        let error = Serf::start(config).await.map(drop).unwrap_err();
+        let chain = std::iter::successors(Some(&error as &dyn std::error::Error), |error| (*error).source());
+        let text = Vec::from_iter(chain.map(ToString::to_string)).join(": ").to_lowercase();
+        assert_eq!(text.matches(cause).count(), 1, "{text}");
+    }
+}

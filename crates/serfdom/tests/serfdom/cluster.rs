@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use serfdom::text::with_causes;
 use serfdom::{
     Config, Error, Event, Events, Failure, Key, MemberEventKind, NodeState, Serf, StartError, Status, Tags,
 };
@@ -253,20 +254,17 @@ fn failed_join_reports_every_address() {
         let (x, y) = (nobody("127.0.0.5"), nobody("127.0.0.6"));
         let error = within(a.join([x.to_string()])).await.unwrap_err();
         assert_eq!(
-            error.to_string(),
-            format!(
-                "1 error occurred:\n\t* failed to join {x}: dial tcp {x}: connect: connection refused\n\n"
-            )
+            with_causes(&error),
+            format!("no node could be joined: failed to join {x}: dial tcp {x}: connect: connection refused")
         );
         let error =
             within(a.join([x.to_string(), "b/127.0.0.1:99999".into(), y.to_string()])).await.unwrap_err();
         assert_eq!(
-            error.to_string(),
+            with_causes(&error),
             format!(
-                "3 errors occurred:\n\
-                 \t* failed to join {x}: dial tcp {x}: connect: connection refused\n\
-                 \t* failed to resolve b/127.0.0.1:99999: invalid port \"99999\"\n\
-                 \t* failed to join {y}: dial tcp {y}: connect: connection refused\n\n"
+                "no node could be joined (also: failed to resolve b/127.0.0.1:99999: invalid port \"99999\"; \
+                 failed to join {y}: dial tcp {y}: connect: connection refused): \
+                 failed to join {x}: dial tcp {x}: connect: connection refused"
             )
         );
         // One reachable address is enough, and an empty list is not an error.

@@ -223,8 +223,8 @@ fn join_rejects_addresses_of_wrong_type() {
         let (node, _) = Serf::<Rack, SocketAddrV4>::start_typed(settings(1, "127.0.0.1:0")).await.unwrap();
         let error = within(node.join(["[::1]:7946"])).await.unwrap_err();
         assert_eq!(
-            error.to_string(),
-            "1 error occurred:\n\t* failed to resolve [::1]:7946: address [::1]:7946: not an IPv4 address\n\n"
+            serfdom::text::with_causes(&error),
+            "no node could be joined: failed to resolve [::1]:7946: address [::1]:7946: not an IPv4 address"
         );
         assert_eq!(
             SocketAddrV4::from_address(&node.advertise_addr().to_address()),

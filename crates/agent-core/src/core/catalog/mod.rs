@@ -1,10 +1,10 @@
 //! The current catalog of a running agent.
 
-mod follower;
 mod warnings;
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use serfdom::internal::CatalogFollower;
 use serfdom::proto::serf::{Certainty, Knowledge, Readiness};
 use serfdom::trust::Right;
 use serfdom::{Condition, Member, Name, Serf};
@@ -17,7 +17,6 @@ use serfdom_templates::{Cluster, Snapshot, view};
 use tokio::sync::watch;
 use tokio::task::yield_now;
 
-use self::follower::Follower;
 use self::warnings::Warnings;
 use super::trust::admitted;
 use crate::telemetry::Telemetry;
@@ -29,7 +28,7 @@ pub struct LiveCatalog {
     serves_dns: bool,
     locality: watch::Sender<Arc<Locality>>,
     /// `None` until the first request.
-    follower: Mutex<Option<Follower>>,
+    follower: Mutex<Option<(CatalogFollower, Warnings)>>,
     /// The last survey, and the catalog that it describes.
     survey: Mutex<(Weak<Catalog>, Arc<Survey>)>,
 }
@@ -90,8 +89,8 @@ impl LiveCatalog {
 
         let locality = Arc::new(locality);
         let mut follower = self.follower.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(follower) = follower.as_mut() {
-            follower.set_locality(locality.clone());
+        if let Some((follower, _)) = follower.as_mut() {
+            follower.view.set_locality(locality.clone());
         }
         self.locality.send_replace(locality);
     }
@@ -158,7 +157,7 @@ impl LiveCatalog {
     /// Waits for the first change after this call. Call it before reading the catalog, so that no change is missed.
     /// The catalog may turn out to be the same. The error means that the node has shut down.
     pub fn next_change(&self) -> impl Future<Output = Result<(), serfdom::Error>> + Send + use<> {
-        let members = self.with_follower(|follower| follower.updates().next_change());
+        let members = self.with_follower(|follower, _| follower.updates.next_change());
         let mut locality = self.locality.subscribe();
         async move {
             tokio::select! {
@@ -198,18 +197,21 @@ impl LiveCatalog {
     }
 
     fn step(&self) -> Option<Arc<Catalog>> {
-        self.with_follower(|follower| follower.step(self.serf.knowledge()))
+        self.with_follower(|follower, warnings| {
+            let complete = follower.step(&self.serf, |name, view| warnings.examine_announcement(name, view));
+            warnings.examine_nodes(follower.view.catalog());
+            complete
+        })
     }
 
-    fn with_follower<T>(&self, work: impl FnOnce(&mut Follower) -> T) -> T {
-        let start = || {
-            let warnings = Warnings::new(self.telemetry.clone(), self.serves_dns);
-            let mut follower = Follower::new(&self.serf, warnings);
-            follower.set_locality(self.locality());
-            follower
-        };
-        let mut follower = self.follower.lock().unwrap_or_else(PoisonError::into_inner);
-        work(follower.get_or_insert_with(start))
+    fn with_follower<T>(&self, work: impl FnOnce(&mut CatalogFollower, &mut Warnings) -> T) -> T {
+        let mut following = self.follower.lock().unwrap_or_else(PoisonError::into_inner);
+        let (follower, warnings) = following.get_or_insert_with(|| {
+            let mut follower = CatalogFollower::new(&self.serf, self.locality());
+            let warnings = Warnings::new(self.telemetry.clone(), self.serves_dns, follower.view.catalog());
+            (follower, warnings)
+        });
+        work(follower, warnings)
     }
 
     /// The members of [`Self::current`].

@@ -1,15 +1,24 @@
 //! Warns of names, tags and services of members that cannot be used as they are.
 
+use std::mem;
+use std::sync::Arc;
+
 use log::Level;
 use serfdom::Name;
 use serfdom::proto::vec_map::VecMap;
+use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::names::{LABEL_MAX, stable_hash};
 use serfdom_discovery::node::Node;
+use serfdom_discovery::service::announcement::Problem;
 use serfdom_discovery::tags::tag_warning;
+use serfdom_discovery::view::View;
 use serfdom_support::logging::log_limiter::LogLimiter;
 use serfdom_support::text::logged_name;
 
 use crate::telemetry::Telemetry;
+
+/// Most invalid records of one member that are logged and counted.
+const RECORDS_MAX: usize = 256;
 
 /// The current warnings. Each is logged only when it is new.
 pub(super) struct Warnings {
@@ -19,6 +28,7 @@ pub(super) struct Warnings {
     /// The hashes of the warnings of each member that has some.
     current: VecMap<(Name, Subject), Vec<u64>>,
     count: usize,
+    examined: Arc<Catalog>,
 }
 
 /// The two are found at different times: a host name is known only after all changes.
@@ -29,21 +39,38 @@ enum Subject {
 }
 
 impl Warnings {
-    pub(super) fn new(telemetry: Telemetry, serves_dns: bool) -> Self {
+    pub(super) fn new(telemetry: Telemetry, serves_dns: bool, empty: Arc<Catalog>) -> Self {
         let log = LogLimiter::new("agent", Level::Warn);
-        Self { telemetry, serves_dns, log, current: VecMap::new(), count: 0 }
+        Self { telemetry, serves_dns, log, current: VecMap::new(), count: 0, examined: empty }
     }
 
-    /// Examines a node that has changed. `None` if it was removed.
-    pub(super) fn set_node(&mut self, id: &Name, node: Option<&Node>) {
-        let live = node.filter(|node| node.is_alive());
-        let warnings = live.map(|node| self.examine(node)).unwrap_or_default();
-        self.replace(id, Subject::Node, &warnings);
+    /// Examines the nodes that have changed since the last call.
+    pub(super) fn examine_nodes(&mut self, catalog: Arc<Catalog>) {
+        if Arc::ptr_eq(&catalog, &self.examined) {
+            return;
+        }
+        let older = mem::replace(&mut self.examined, catalog.clone());
+        let changes = catalog.changes_since(&older);
+
+        for &slot in &changes {
+            if let Some(old) =
+                older.at(slot).filter(|old| catalog.at(slot).is_none_or(|new| new.id != old.id))
+            {
+                self.replace(&old.id, Subject::Node, &[]);
+            }
+        }
+        for node in changes.into_iter().filter_map(|slot| catalog.at(slot)) {
+            let warnings = if node.is_alive() { self.examine(node) } else { Vec::new() };
+            self.replace(&node.id, Subject::Node, &warnings);
+        }
     }
 
-    /// Takes what is wrong with the announcement of a member.
-    pub(super) fn set_announcement(&mut self, id: &Name, problems: &[String]) {
-        self.replace(id, Subject::Announcement, problems);
+    pub(super) fn examine_announcement(&mut self, id: &Name, view: &View) {
+        // The doctor reports what is beyond a role, with the command that allows it.
+        let invalid =
+            view.problems(id).filter(|it| view.is_alive(id) && !matches!(it, Problem::BeyondRole(_)));
+        let warnings = Vec::from_iter(invalid.take(RECORDS_MAX).map(ToString::to_string));
+        self.replace(id, Subject::Announcement, &warnings);
     }
 
     fn replace(&mut self, id: &Name, subject: Subject, warnings: &[String]) {

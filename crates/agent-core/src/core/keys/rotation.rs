@@ -7,8 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serfdom::internal::rotation::envelope::PublicKey;
-use serfdom::internal::rotation::participant::{Action, Order, Participant, Readiness, Rejection};
+use serfdom::internal::rotation::participant::{Action, Participant};
 use serfdom::{Key, Serf};
 use serfdom_client::remote::keys::{Options, Progress, Recipient, Step};
 use serfdom_discovery::history::action;
@@ -44,8 +43,8 @@ pub enum RotationError {
 /// The rotations that this agent runs for its clients, and its part in those of all agents.
 pub struct Rotations {
     serf: Serf,
-    participant: Participant,
-    history: History,
+    pub(crate) participant: Participant,
+    pub(crate) history: History,
     latest: Arc<watch::Sender<Latest>>,
 }
 
@@ -107,25 +106,13 @@ impl Rotations {
         }
     }
 
-    /// Reports whether this agent can take part in the rotation of any agent.
-    pub(crate) async fn check(&self, excluded: &BTreeSet<String>) -> Readiness {
-        let is_rotating = !self.latest.borrow().progress.has_ended;
-        self.participant.check(&self.serf, excluded, is_rotating).await
+    pub(crate) fn is_rotating(&self) -> bool {
+        !self.latest.borrow().progress.has_ended
     }
 
     /// The members of an exclusion that has begun on this agent, and is not complete.
     pub(crate) async fn incomplete_exclusion(&self) -> BTreeSet<String> {
         self.participant.incomplete_exclusion().await
-    }
-
-    /// Locks the keys for the rotation of any agent. Returns the ID of its session.
-    pub(crate) async fn begin(&self, excluded: BTreeSet<String>) -> Result<PublicKey, Rejection> {
-        self.participant.begin(&self.serf, excluded).await
-    }
-
-    /// Takes one step of that session.
-    pub(crate) async fn apply(&self, order: Order) -> Result<(), Rejection> {
-        self.participant.apply(&self.serf, |names| self.history.set_excluded(names), order).await
     }
 }
 

@@ -58,8 +58,8 @@ fn export_data_dir(path: &str, prefix: &str, out: &mut Output) -> Result {
     if path.is_empty() {
         return Err(Failure::Usage("-data-dir is empty. Write the path of a data directory.".into()));
     }
-    let (stored, damage) =
-        serfdom::read_data_dir(Path::new(path)).map_err(|error| escape_control(format!("Error: {error}")))?;
+    let (stored, damage) = serfdom::read_data_dir(Path::new(path))
+        .map_err(|error| escape_control(format!("Error: {}", serfdom::text::with_causes(&error))))?;
 
     if stored.is_empty() && damage.is_none() {
         info::warn(&format!("the file state.log in '{path}' has no values"));
@@ -71,7 +71,8 @@ fn export_data_dir(path: &str, prefix: &str, out: &mut Output) -> Result {
     print(values, out);
 
     let Some(damage) = damage else { return Ok(()) };
-    let effect = match damage {
+    let (cause, damage) = (&damage, serfdom::text::with_causes(&damage));
+    let effect = match cause {
         // The backup of a running agent must not fail by chance.
         DataDirError::Cut { .. } => {
             info::warn(&format!(

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serfdom_proto::swim::Name;
 
+use crate::error_text::with_causes;
 use crate::node::error::Error;
 use crate::node::join::{JoinFailures, Joined};
 
@@ -53,7 +54,7 @@ pub(super) fn log_progress(node: &Name, progress: JoinProgress<'_>) {
             log::info!(target: "serf", node:%; "joined {} in the background", address.escape_debug());
         }
         JoinProgress::SeedFailed(error) => {
-            log::debug!(target: "serf", node:%; "error joining: {}", error.to_string().escape_debug());
+            log::debug!(target: "serf", node:%; "error joining: {}", with_causes(error).escape_debug());
         }
     }
 }
@@ -67,6 +68,6 @@ pub(super) fn log_failure(node: &Name, error: &Error) {
 
     for failure in failures {
         // The reason may have a text of the peer.
-        log::warn!(target: "serf", node:%; "{}", failure.to_string().escape_debug());
+        log::warn!(target: "serf", node:%; "{}", with_causes(failure).escape_debug());
     }
 }

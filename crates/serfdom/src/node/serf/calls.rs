@@ -1,216 +1,166 @@
-//! Answers the calls of agents on an embedded node, so that an operator's commands work without help from the program.
+//! Answers the calls of agents. Agents and embedded nodes share the calls here, and each [`Host`] may add its own.
+//!
+//! The body of a call is its name, a line break, and JSON. The response is JSON.
 
 use std::sync::Arc;
 
 use serde::Serialize;
-use serfdom_discovery::local::state::TagChange;
-use serfdom_discovery::maintenance::{
-    self, AppliedWeight, ErrorKind, MaintenanceError, MemberDrain, MemberWeight, service_error,
-};
+use serde::de::DeserializeOwned;
+use serfdom_discovery::maintenance::{self, AppliedWeight, MaintenanceError, MemberDrain, MemberWeight};
+use serfdom_proto::serf::Calls;
 #[cfg(feature = "trust")]
 use serfdom_proto::serf::trust::{Right, Role, TrustError};
-use serfdom_proto::serf::{Calls, META_MAX};
-use serfdom_proto::text::logged_name;
+use serfdom_proto::swim::Name;
+use serfdom_proto::text::{logged_name, printable};
 
-use crate::config::Config;
-use crate::node::error::StartError;
 use crate::node::serf::Serf;
-use crate::node::serf::request::{self, Request};
+use crate::node::serf::request::Request;
 #[cfg(feature = "trust")]
 use crate::node::serf::rotation::participant::{self, Participant};
-use crate::node::serf::services::registry::reply;
+use crate::node::subscription::Events;
 
-/// The bytes that the tag of a drain can add to the meta data.
-const DRAIN_TAG_BYTES: usize = 15;
+/// What differs between an agent and an embedded node.
+pub trait Host: Send + Sync + 'static {
+    /// The node that receives the calls.
+    fn node(&self) -> &Serf;
 
-pub(super) struct CallServer {
-    is_maintenance_disabled: bool,
+    /// Why other members may not change this node, if its settings forbid that.
+    fn maintenance_ban(&self) -> Option<MaintenanceError>;
+
+    /// Returns a warning if a restart undoes the change.
+    fn drain(
+        &self,
+        drain: &MemberDrain,
+        sender: &str,
+    ) -> impl Future<Output = Maintained<Option<String>>> + Send;
+
+    /// Sets or resets the weight of a service.
+    fn set_weight(
+        &self,
+        change: &MemberWeight,
+        sender: &Name,
+    ) -> impl Future<Output = Maintained<AppliedWeight>> + Send;
+
+    /// The node's part in key rotations.
     #[cfg(feature = "trust")]
-    participant: Participant,
+    fn participant(&self) -> &Participant;
+
+    /// Whether the node runs a rotation itself.
+    #[cfg(feature = "trust")]
+    fn is_rotating(&self) -> bool {
+        false
+    }
+
+    /// See [`Participant::apply`].
+    #[cfg(feature = "trust")]
+    fn set_excluded(&self, _: &std::collections::BTreeSet<String>) {}
+
+    /// Answers any other call. It must check the role of the sender itself.
+    fn answer(&self, name: &str, body: &[u8], call: &Request) -> impl Future<Output = Answer> + Send;
 }
 
-/// The text is the message for the caller.
-#[derive(Debug, thiserror::Error)]
-enum Rejection {
-    /// Agents recognize these words.
-    #[error("this agent does not have the call: it is an embedded node")]
-    Unknown,
-    #[error("invalid request: {0}")]
-    Body(#[from] serde_json::Error),
-    #[cfg(feature = "trust")]
-    #[error(transparent)]
-    Trust(#[from] TrustError),
-    #[cfg(feature = "trust")]
-    #[error(transparent)]
-    Keys(#[from] participant::Rejection),
+/// The error is part of the response, because a rejection has only a text.
+pub type Maintained<T> = Result<T, MaintenanceError>;
+/// The response in JSON.
+pub type Answer = Result<Vec<u8>, Rejection>;
+
+/// Why a call is rejected, in words for its sender.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Rejection(String);
+
+impl<E: ToString> From<E> for Rejection {
+    fn from(reason: E) -> Self {
+        Self(reason.to_string())
+    }
 }
 
-impl CallServer {
-    /// A node that has stopped during a rotation must start with locked keys.
-    pub(super) fn prepare(config: &mut Config) -> Result<Self, StartError> {
-        Ok(Self {
-            is_maintenance_disabled: config.disable_remote_maintenance,
-            #[cfg(feature = "trust")]
-            participant: {
-                let mut participant = Participant::restore(config).map_err(|error| {
-                    StartError::Exclusion { path: error.path, reason: error.reason.to_string() }
-                })?;
-                config.keys_locked |= participant.starts_locked();
-                participant
-            },
-        })
-    }
-
-    /// `serf` must not keep the node running.
-    pub(super) fn serve(self, serf: Serf) {
-        let (recipient, mut calls) = request::queue();
-        serf.inner.driver.subscribe(|handler| handler.set_call_recipient(recipient));
-
-        let server = Arc::new(self);
-        serf.clone().spawn(async move {
-            while let Some(call) = calls.recv().await {
-                serf.spawn(server.clone().answer(serf.clone(), call));
-            }
-        });
-    }
-
-    async fn answer(self: Arc<Self>, serf: Serf, call: Request) {
-        // A caller that has stopped waiting reports that itself.
-        let _ = match self.execute(&serf, &call).await {
-            Ok(result) => call.respond(result).await,
-            Err(rejection) => call.reject(rejection.to_string()).await,
-        };
-    }
-
-    async fn execute(&self, serf: &Serf, call: &Request) -> Result<Vec<u8>, Rejection> {
-        let (name, body) = call.body.strip_prefix(Calls::PREFIX).and_then(split).ok_or(Rejection::Unknown)?;
-        match name {
-            maintenance::DRAIN => encode(&self.drain(serf, call, serde_json::from_slice(body)?).await),
-            maintenance::WEIGHT => encode(&self.set_weight(serf, call, serde_json::from_slice(body)?).await),
-            #[cfg(feature = "trust")]
-            "trust-digest" => encode(&serf.trust().settled_records_digest()),
-            #[cfg(feature = "trust")]
-            participant::CHECK | participant::BEGIN | participant::APPLY => {
-                authorize_call(serf, call, None)?;
-                self.take_key_step(serf, name, body).await
-            }
-            _ => Err(Rejection::Unknown),
+/// Answers calls until the node has shut down. The node limits the number and the size of open requests.
+pub fn serve(host: Arc<impl Host>, mut calls: Events<Request>) {
+    host.node().clone().spawn(async move {
+        while let Some(call) = calls.recv().await {
+            host.node().spawn(respond(host.clone(), call));
         }
-    }
+    });
+}
 
-    #[cfg(feature = "trust")]
-    async fn take_key_step(&self, serf: &Serf, name: &str, body: &[u8]) -> Result<Vec<u8>, Rejection> {
-        let keys = &self.participant;
-        match name {
-            participant::CHECK => encode(&keys.check(serf, &serde_json::from_slice(body)?, false).await),
-            participant::BEGIN => encode(&keys.begin(serf, serde_json::from_slice(body)?).await?),
-            _ => {
-                keys.apply(serf, |_| {}, serde_json::from_slice(body)?).await?;
-                encode(&())
-            }
-        }
+async fn respond(host: Arc<impl Host>, call: Request) {
+    let sent = match execute(&*host, &call).await {
+        Ok(result) => call.respond(result).await,
+        Err(Rejection(reason)) => call.reject(reason).await,
+    };
+    if let Err(error) = sent {
+        log::debug!(target: "agent", "cannot answer '{}': {error}", logged_name(call.from.as_bytes()));
     }
+}
 
-    /// Returns the name of the sender for the log.
-    fn admit_maintenance(&self, serf: &Serf, call: &Request) -> Result<String, MaintenanceError> {
+async fn execute(host: &impl Host, call: &Request) -> Answer {
+    let body = call.body.strip_prefix(Calls::PREFIX).unwrap_or(&call.body);
+    let (name, body) = split(body).ok_or("an agent accepts only the calls of other agents")?;
+    match name {
+        maintenance::DRAIN => encode(&drain(host, call, decode(body)?).await),
+        maintenance::WEIGHT => encode(&set_weight(host, call, decode(body)?).await),
         #[cfg(feature = "trust")]
-        authorize_call(serf, call, Some(Right::Maintain))
-            .map_err(|error| MaintenanceError::new(ErrorKind::Disabled, error))?;
-        if self.is_maintenance_disabled {
-            let message = format!(
-                "the member '{}' is an embedded node with the setting 'disable_remote_maintenance', so only its program can change it",
-                logged_name(serf.name().as_bytes())
-            );
-            return Err(MaintenanceError::new(ErrorKind::Disabled, message));
-        }
-        Ok(logged_name(call.from.as_bytes()))
-    }
-
-    /// Returns the warning for the operator.
-    async fn drain(
-        &self,
-        serf: &Serf,
-        call: &Request,
-        drain: MemberDrain,
-    ) -> Result<Option<String>, MaintenanceError> {
-        let sender = self.admit_maintenance(serf, call)?;
-        maintenance::validate_reason(&drain.reason)?;
-        let registry = serf.services().registry().clone();
-
-        // A drain without a text keeps the current reason.
-        let mut reason = registry.read(|local| match &drain.service {
-            Some(id) => local.services().drain_reason(id).to_owned(),
-            None => local.announcement().drain_reason,
-        });
-        if reason.is_empty() || !drain.reason.trim().is_empty() {
-            reason = maintenance::with_sender(&drain.reason, &sender);
-        }
-
-        if let Some(id) = &drain.service {
-            let changed = registry.change(|local, now| local.set_drain(id, drain.drained, &reason, now));
-            reply(serf, changed)
-                .await
-                .map_err(unanswered)?
-                .map_err(|error| service_error(serf.name(), &error))?;
-        } else {
-            if drain.drained && !registry.read(|local| local.is_drained()) {
-                check_room_for_drain(serf)?;
+        "trust-digest" => encode(&host.node().trust().settled_records_digest()),
+        #[cfg(feature = "trust")]
+        participant::CHECK | participant::BEGIN | participant::APPLY => {
+            let (serf, keys) = (host.node(), host.participant());
+            authorize_call(serf, call, None)?;
+            match name {
+                participant::CHECK => encode(&keys.check(serf, &decode(body)?, host.is_rotating()).await),
+                participant::BEGIN => encode(&keys.begin(serf, decode(body)?).await?),
+                _ => encode(&keys.apply(serf, |names| host.set_excluded(names), decode(body)?).await?),
             }
-            let change = if drain.drained { TagChange::drain(&reason) } else { TagChange::end_of_drain() };
-            let changed = registry.change(|local, now| local.change_tags(change, now));
-            reply(serf, changed).await.map_err(unanswered)?.map_err(unanswered)?;
         }
-
-        log::info!(target: "serf", "a member has changed a drain: from={sender} drained={}", drain.drained);
-        Ok(drain.drained.then(|| ends_at_restart("drain")))
-    }
-
-    async fn set_weight(
-        &self,
-        serf: &Serf,
-        call: &Request,
-        change: MemberWeight,
-    ) -> Result<AppliedWeight, MaintenanceError> {
-        let sender = self.admit_maintenance(serf, call)?;
-        let registry = serf.services().registry().clone();
-
-        let (changed, service) = registry.change(|local, now| {
-            (
-                local.set_weight(&change.service, change.weight, now),
-                local.services().announced(&change.service),
-            )
-        });
-        reply(serf, changed)
-            .await
-            .map_err(unanswered)?
-            .map_err(|error| service_error(serf.name(), &error))?;
-
-        let mut applied = AppliedWeight::default();
-        applied.weight = service.map_or(0, |service| service.listed_weight());
-        applied.warning = change.weight.map(|_| ends_at_restart("weight"));
-        log::info!(target: "serf", "a member has changed a weight: from={sender} service={} weight={}", change.service, applied.weight);
-        Ok(applied)
+        _ => host.answer(name, body, call).await,
     }
 }
 
-/// Longer tags would displace the mark that lets agents call this node, so nobody could end the drain.
-fn check_room_for_drain(serf: &Serf) -> Result<(), MaintenanceError> {
-    if serf.local_member().is_some_and(|own| own.meta.len() + DRAIN_TAG_BYTES > META_MAX) {
-        let message = "the tags of the member leave no room for a drain; shorten them, or drain its services";
-        return Err(MaintenanceError::new(ErrorKind::Invalid, message));
-    }
-    Ok(())
+async fn drain(host: &impl Host, call: &Request, drain: MemberDrain) -> Maintained<Option<String>> {
+    admit_maintenance(host, call)?;
+    maintenance::validate_reason(&drain.reason)?;
+
+    let sender = logged_name(call.from.as_bytes());
+    let warning = host.drain(&drain, &sender).await?;
+    log::info!(target: "agent", "a member has changed a drain: from={sender} drained={}", drain.drained);
+    Ok(warning)
 }
 
-fn ends_at_restart(subject: &str) -> String {
-    format!("the member is an embedded node, so the {subject} ends when its program restarts")
+async fn set_weight(host: &impl Host, call: &Request, change: MemberWeight) -> Maintained<AppliedWeight> {
+    admit_maintenance(host, call)?;
+
+    let applied = host.set_weight(&change, &call.from).await?;
+    let [sender, id] = [call.from.as_bytes(), change.service.as_bytes()].map(logged_name);
+    log::info!(target: "agent", "a member has changed a weight: from={sender} service={id} weight={}", applied.weight);
+    Ok(applied)
 }
 
-fn unanswered(error: impl ToString) -> MaintenanceError {
-    MaintenanceError::new(ErrorKind::Unanswered, error)
+/// Checks that the sender may drain, restart or reload this node.
+///
+/// # Errors
+/// Its role or the node's settings forbid that.
+#[cfg_attr(not(feature = "trust"), expect(unused_variables))]
+pub fn admit_maintenance(host: &impl Host, call: &Request) -> Maintained<()> {
+    #[cfg(feature = "trust")]
+    authorize_call(host.node(), call, Some(Right::Maintain))
+        .map_err(|error| MaintenanceError::new(maintenance::ErrorKind::Disabled, error))?;
+    host.maintenance_ban().map_or(Ok(()), Err)
 }
 
-fn encode(result: &impl Serialize) -> Result<Vec<u8>, Rejection> {
+/// Reads the body of a call.
+///
+/// # Errors
+/// It is malformed.
+pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Rejection> {
+    serde_json::from_slice(body)
+        .map_err(|error| format!("invalid request: {}", printable(&error.to_string())).into())
+}
+
+/// Writes a response.
+///
+/// # Errors
+/// It has no form in JSON.
+pub fn encode(result: &impl Serialize) -> Answer {
     Ok(serde_json::to_vec(result)?)
 }
 

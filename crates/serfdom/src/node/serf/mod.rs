@@ -1,7 +1,9 @@
 //! [`Serf`], the handle to a node of a Serf cluster.
 
 #[cfg(feature = "services")]
-pub(crate) mod calls;
+pub mod calls;
+#[cfg(feature = "services")]
+mod embedded;
 pub(crate) mod files;
 pub(crate) mod handler;
 mod joiner;

@@ -42,9 +42,9 @@ pub(super) fn start_untyped(config: Config) -> Boxed<Result<Started<Name, Addres
 pub(super) async fn start<I: Identity, A: NodeAddress>(
     mut config: Config,
 ) -> Result<Started<I, A>, StartError> {
-    let server = super::calls::CallServer::prepare(&mut config)?;
+    let serve = super::embedded::Embedded::prepare(&mut config)?;
     let calls = if cfg!(feature = "trust") { Calls::Keys } else { Calls::Maintenance };
-    start_node(config, Some(calls), |serf| server.serve(serf.detached())).await
+    start_node(config, Some(calls), |serf| serve(serf.detached())).await
 }
 
 #[cfg(not(feature = "services"))]

@@ -16,6 +16,8 @@ use crate::net::{Boxed, Connecting, Datagrams, Listener};
 
 /// A tokio runtime of any flavour, with I/O and time enabled. Nodes follow its clock, also if that is paused.
 ///
+/// Needs the feature `tokio`, which is on by default.
+///
 /// ```
 /// use std::sync::Arc;
 ///

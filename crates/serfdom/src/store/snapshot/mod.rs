@@ -18,7 +18,6 @@ use std::{io, thread};
 use serfdom_proto::serf::snapshot::{Snapshot, Write};
 use tokio::sync::oneshot;
 
-use crate::error_text;
 use crate::store::failure::LastFailure;
 use crate::store::flush::Flush;
 use crate::store::snapshot::file::StepError;
@@ -27,7 +26,7 @@ use crate::store::snapshot::slot::Slot;
 
 /// The snapshot file cannot be opened or read. It was not changed.
 #[derive(Debug, thiserror::Error)]
-#[error("failed to {step} snapshot: {step} {}: {}", .path.display(), error_text::errno(.error))]
+#[error("failed to {step} snapshot: {step} {}", .path.display())]
 pub struct SnapshotError {
     /// The path of the file.
     pub path: PathBuf,

@@ -12,6 +12,7 @@ use serfdom_proto::serf::state::Stored;
 use serfdom_proto::swim::Name;
 use serfdom_proto::wire::encrypt::Key;
 
+use crate::error_text::with_causes;
 use crate::store::disk::{FileSystem, open_read_only, remedy};
 use crate::store::failure::LastFailure;
 use crate::store::files;
@@ -114,7 +115,7 @@ impl DataDir {
                 self.is_damaged = !matches!(end, Ok(End { tail: Tail::Empty | Tail::Cut, .. }));
                 match end.map_err(|error| DataDirError::of_file(self.state_path(), error)) {
                     Err(newer @ DataDirError::NewerFormat { .. }) => return Err(newer),
-                    Err(damage) => log::error!(target: "serf", "{damage}"),
+                    Err(damage) => log::error!(target: "serf", "{}", with_causes(&damage)),
                     Ok(_) => {}
                 }
                 self.readable = contents;
@@ -124,7 +125,7 @@ impl DataDir {
         }
 
         let restart = if self.is_unread { ", and restart the node" } else { "" };
-        let failure = format!("{failure}; {remedy}{restart}");
+        let failure = format!("{}; {remedy}{restart}", with_causes(&failure));
         log::error!(target: "serf", "{failure}. Until then, the node runs with what it has read, and rejects writes of state");
         self.failure.set(Some(failure));
         Ok(())

@@ -3,7 +3,6 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::error_text;
 use crate::store::state::format::{ReadError, VERSION};
 
 /// Why a node cannot start with its [`Config::data_dir`](crate::Config::data_dir). No stored data was changed.
@@ -11,7 +10,7 @@ use crate::store::state::format::{ReadError, VERSION};
 #[non_exhaustive]
 pub enum DataDirError {
     /// The directory, or a file in it, cannot be created, opened or read.
-    #[error("cannot use {} for the node's data: {}", .path.display(), error_text::errno(.error))]
+    #[error("cannot use {} for the node's data", .path.display())]
     #[non_exhaustive]
     Io {
         /// The directory or the file.

@@ -48,6 +48,8 @@ const CLOSE_MAX: Duration = Duration::from_millis(100);
 
 /// QUIC for all traffic, with certificates at both ends. The example `quic` is a whole program.
 ///
+/// Needs the feature `quic`.
+///
 /// ```no_run
 /// use std::sync::Arc;
 ///

@@ -33,6 +33,7 @@ use tokio::time::timeout;
 use super::error::TagsError;
 use super::files::Files;
 use super::shared::{Shared, local_config};
+use serfdom_discovery::maintenance::MemberDrain;
 
 /// Longest wait of a handover for the earlier changes. A disk that hangs must not prevent a restart.
 const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -262,9 +263,9 @@ impl LocalNode {
         )))
     }
 
-    /// The reason that a client has given for the drain of a service. It may be empty.
-    pub(crate) fn drain_reason_of(&self, id: &str) -> String {
-        self.shared.read(|local| local.services().drain_reason(id).to_owned())
+    /// See [`Local::reason_for`].
+    pub(crate) fn reason_for(&self, drain: &MemberDrain, sender: Option<&str>) -> String {
+        self.shared.read(|local| local.reason_for(drain, sender))
     }
 
     /// Overrides the weight of one service, or with `None` restores it. Returns a warning if a restart undoes that.

@@ -5,21 +5,14 @@ use std::time::Duration;
 
 use serfdom_discovery::balance::{in_rotation, may_differ};
 use serfdom_discovery::locality::Locality;
-use serfdom_discovery::node::Node;
-use serfdom_discovery::outages::Outage;
-use serfdom_discovery::service::announcement::AnnouncedState;
-use serfdom_discovery::view::View;
 use serfdom_proto::serf::NodeState;
 use tokio::sync::{mpsc, oneshot};
 
+use super::follower::CatalogFollower;
 use super::watch::{ServiceWatch, WatchWriter};
-use crate::condition::Condition;
 use crate::node::serf::Serf;
-use crate::node::serf::member_updates::MemberUpdate;
 use crate::runtime::{sleep, yield_now};
 
-/// The members of one step. The node runs between two steps.
-const STEP: usize = 64;
 /// How often an incomplete view is read. It can become complete at a deadline, without a change.
 const INCOMPLETE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -39,11 +32,8 @@ struct Watched {
 
 impl Finder {
     pub(super) fn start(serf: Serf, locality: Arc<Locality>) -> Self {
-        let mut view = View::new(serf.name().to_string());
-        view.set_locality(locality);
-
         let (sender, requests) = mpsc::unbounded_channel();
-        serf.spawn(follow(serf.clone(), view, requests));
+        serf.spawn(follow(serf.clone(), locality, requests));
         Self(sender)
     }
 
@@ -62,30 +52,23 @@ impl Finder {
     }
 }
 
-async fn follow(serf: Serf, mut view: View, mut requests: mpsc::UnboundedReceiver<Request>) {
-    let (updates, clock) = (serf.member_updates(), serf.clock());
+async fn follow(serf: Serf, locality: Arc<Locality>, mut requests: mpsc::UnboundedReceiver<Request>) {
+    let (mut follower, clock) = (CatalogFollower::new(&serf, locality), serf.clock());
     let mut watches: Vec<Watched> = Vec::new();
-    let mut older = view.catalog();
+    let mut older = follower.view.catalog();
     let mut flush = None;
 
     loop {
-        let next_change = updates.next_change();
+        let next_change = follower.updates.next_change();
         // Peers stop telling a node that has left, so its view would go stale.
         if serf.state() == NodeState::Left {
             return;
         }
 
-        // The phase is read first, so that it never promises more than the members have.
-        view.set_knowledge(serf.knowledge());
-        let changed = updates.take(STEP);
-        let has_more = changed.len() == STEP;
-        changed.into_iter().for_each(|update| apply_update(&mut view, update));
-        if has_more {
+        let Some(catalog) = follower.step(&serf, |_, _| {}) else {
             yield_now().await;
             continue;
-        }
-
-        let catalog = view.catalog();
+        };
         watches.retain(|watched| watched.writer.is_watched());
         for Watched { name, writer, is_new } in &mut watches {
             if *is_new || may_differ(&older, &catalog, name) {
@@ -106,16 +89,4 @@ async fn follow(serf: Serf, mut view: View, mut requests: mpsc::UnboundedReceive
             () = sleep(clock.runtime(), INCOMPLETE_INTERVAL), if !older.knowledge().services.is_whole() => {}
         }
     }
-}
-
-/// Applies the change of one member. The agent's catalog uses it too.
-pub fn apply_update(view: &mut View, update: MemberUpdate) {
-    let Some(mut node) = update.member.as_ref().and_then(Node::of) else { return view.remove(&update.name) };
-
-    if let Some(Condition { is_unreachable: true, since, cause, .. }) = update.condition
-        && !update.is_silent
-    {
-        node.outage = Some(Box::new(Outage::new(since, cause.as_str(), cause.to_string())));
-    }
-    view.insert(node, AnnouncedState::new(update.state, update.role));
 }

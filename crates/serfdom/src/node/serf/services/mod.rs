@@ -1,7 +1,8 @@
 //! Service discovery on the same rules as the agent. Its two tasks start at their first use.
 
 pub(crate) mod announcement;
-pub(crate) mod finder;
+mod finder;
+pub(crate) mod follower;
 pub(super) mod registry;
 pub(crate) mod service;
 pub(crate) mod watch;
@@ -38,6 +39,8 @@ pub(super) struct Discovery {
 
 impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Announces and finds [services](crate::services).
+    ///
+    /// Needs the feature `services`.
     pub fn services(&self) -> Services {
         Services { serf: self.detached() }
     }

@@ -5,22 +5,29 @@ use std::fmt;
 
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
-use serfdom_support::text::logged_name;
+
+use super::logged_name;
 
 /// A member of an object. Both parts borrow from the text of the whole file.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Member<'a> {
-    pub(crate) key: &'a RawValue,
-    pub(crate) value: &'a RawValue,
+#[non_exhaustive]
+pub struct Member<'a> {
+    /// With its quotes.
+    pub key: &'a RawValue,
+    /// As JSON.
+    pub value: &'a RawValue,
 }
 
 /// Reads the members of an object. `null` has none.
-pub(crate) fn read<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Member<'de>>, D::Error> {
+///
+/// # Errors
+/// The input is not valid JSON, or no object.
+pub fn read<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Member<'de>>, D::Error> {
     input.deserialize_option(MembersVisitor)
 }
 
 /// The warning for a key that occurs twice in an object of this JSON, on any level.
-pub(crate) fn duplicate_warning(text: &str) -> Option<String> {
+pub fn duplicate_warning(text: &str) -> Option<String> {
     if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(text) {
         return items.iter().find_map(|item| duplicate_warning(item.get()));
     }
