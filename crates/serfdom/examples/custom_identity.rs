@@ -118,7 +118,8 @@ async fn numbers() -> Result<(), Box<dyn Error>> {
     let (stranger, _) = Serf::start(config("web-1")).await?;
     match stranger.join([first.local_addr().to_string()]).await {
         Ok(_) => return Err("a name that is no UUID was let in".into()),
-        Err(error) => print!("web-1 is refused: {error}"),
+        Err(serfdom::Error::NotJoined(failures)) => println!("web-1 is refused: {:?}", failures.0),
+        Err(error) => return Err(error.into()),
     }
     println!("rejected claims: {}", first.stats().rejected_by_type);
     Ok(())

@@ -183,7 +183,7 @@ impl Process {
                             start_report = Some(ready::report(self.agent.core().clone()).boxed());
                         }
                         Err(error @ serfdom::Error::NotJoined(_)) => {
-                            console::print(Error, error.to_string());
+                            console::print(Error, serfdom_agent_core::core::join::as_list(&error));
                             return End::NotJoined;
                         }
                         // The node has left or shut down during the join. The same cause also ends the agent.

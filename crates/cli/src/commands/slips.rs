@@ -26,7 +26,7 @@ pub(super) fn is_spare(instance: &InstanceDocument) -> bool {
 
 /// The number of spare instances that drains, weights and deploys must leave a service.
 pub(super) fn spares_needed(service: &str, minimums: &Minimums) -> usize {
-    minimums.get(service).map_or(1, |minimum| 1.max(*minimum))
+    minimums.get(&service.to_ascii_lowercase()).map_or(1, |minimum| 1.max(*minimum))
 }
 
 /// The services that would keep too few spares without the instances that `is_taken` selects, each with that number.
@@ -34,16 +34,17 @@ pub(super) fn shortfalls(
     instances: &[InstanceDocument],
     minimums: &Minimums,
     is_taken: impl Fn(&InstanceDocument) -> bool,
-) -> BTreeMap<String, usize> {
+) -> Vec<(String, usize)> {
     let (taken, others): (Vec<_>, Vec<_>) = instances.iter().partition(|it| is_taken(it));
 
     let mut left = BTreeMap::new();
-    left.extend(taken.iter().filter(|it| it.available).map(|it| (it.name.to_ascii_lowercase(), 0)));
-    for spare in others.into_iter().filter(|it| is_spare(it)) {
-        left.entry(spare.name.to_ascii_lowercase()).and_modify(|count| *count += 1);
+    for InstanceDocument { name, .. } in taken.into_iter().filter(|it| it.available) {
+        left.entry(name.to_ascii_lowercase()).or_insert_with(|| (name.clone(), 0));
     }
-    left.retain(|name, count| *count < spares_needed(name, minimums));
-    left
+    for spare in others.into_iter().filter(|it| is_spare(it)) {
+        left.entry(spare.name.to_ascii_lowercase()).and_modify(|(_, count)| *count += 1);
+    }
+    left.into_values().filter(|(name, count)| *count < spares_needed(name, minimums)).collect()
 }
 
 /// An older agent has none.
@@ -66,7 +67,7 @@ pub(super) async fn require_minimums(
 
     let minimums = services::request("Error retrieving the minimums", minimums(agent)).await?;
     for (name, left) in shortfalls(instances, &minimums, is_taken) {
-        if let Some(minimum) = minimums.get(&name) {
+        if let Some(minimum) = minimums.get(&name.to_ascii_lowercase()) {
             return Err(escape_control(format!(
                 "Error: the service '{name}' would have {left} available instance(s), and its minimum is {minimum}. \
                  Make another one available first, or add -allow-outage"
@@ -95,7 +96,7 @@ mod tests {
                 instance("b", "WEB", other),
                 instance("b", "db", "failing"),
             ];
-            Vec::from_iter(shortfalls(&all, &minimums, |it| it.node == "a"))
+            shortfalls(&all, &minimums, |it| it.node == "a")
         };
 
         assert_eq!(without_a("warning", Minimums::new()), []);

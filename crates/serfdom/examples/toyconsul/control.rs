@@ -73,7 +73,7 @@ async fn converse(stream: TcpStream, serf: &Serf, registry: &Registry) -> std::i
         }
         let answer = match answer(&words, serf, registry).await {
             Ok(lines) => lines.iter().map(|line| format!("- {line}\n")).collect::<String>() + "ok\n",
-            Err(reason) => format!("error {}\n", reason.to_string().replace(['\n', '\t'], " ")),
+            Err(reason) => format!("error {}\n", crate::with_causes(&*reason).replace('\n', " ")),
         };
         answers.write_all(answer.as_bytes()).await?;
         if words == ["leave"] && answer == "ok\n" {

@@ -40,10 +40,15 @@ async fn main() -> ExitCode {
     match run(std::env::args().skip(1).collect()).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {
-            eprintln!("toyconsul: {reason}");
+            eprintln!("toyconsul: {}", with_causes(&*reason));
             ExitCode::FAILURE
         }
     }
+}
+
+/// The text that `{:#}` of the crate `anyhow` would give.
+fn with_causes(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {}", with_causes(cause)))
 }
 
 async fn run(mut words: VecDeque<String>) -> Result<(), Box<dyn Error>> {

@@ -158,7 +158,7 @@ async fn emptied_by(agent: &Client, targets: &[&Target], is_done: bool) -> Vec<S
     for instance in all.iter_mut().filter(|instance| is_done && is_taken(instance)) {
         instance.available = true;
     }
-    shortfalls(&all, &Minimums::new(), is_taken).into_keys().collect()
+    shortfalls(&all, &Minimums::new(), is_taken).into_iter().map(|(name, _)| name).collect()
 }
 
 /// Starts or ends one drain, and returns the warnings.

@@ -123,22 +123,27 @@ impl Services {
         self.deploys.instances.insert(id.to_owned(), instance);
     }
 
-    /// If a service has lost its `deploy` setting while it may be half installed, an ordinary drain takes over from the
-    /// record of the failure. Unlike that record, the operator can end it without a deploy.
-    pub(super) fn drain_if_abandoned(&mut self, id: &str) {
-        let service = &self.entries[id].definition.service;
-        let Deploys { instances, records, jobs, .. } = &mut self.deploys;
-        let is_abandoned = |record: &&mut Record| record.error.is_some() && instances.get(id).is_none();
-        let Some(record) = records.get_mut(&key_of(service)).filter(is_abandoned) else { return };
+    /// The record of a service that has lost its `deploy` setting while it may be half installed.
+    fn abandoned_deploy(&mut self, id: &str) -> Option<&mut Record> {
+        let record = self.deploys.records.get_mut(&key_of(&self.entries.get(id)?.definition.service))?;
+        (record.error.is_some() && self.deploys.instances.get(id).is_none()).then_some(record)
+    }
 
-        let Record { version, .. } = mem::take(record);
-        jobs.push(DeployJob {
-            service: service.clone(),
-            work: Work { record: record.clone(), script: None },
-        });
-        let reason = format!("'deploy' was removed before the deploy of {version} had succeeded");
-        // The service exists, so this can't fail.
-        let _ = self.set_drain(id, true, &reason);
+    /// No deploy can release such a service any more, so it gets an ordinary drain, which the operator can end.
+    pub(super) fn drain_abandoned_deploy(&mut self, id: &str) {
+        if let Some(Record { version, .. }) = self.abandoned_deploy(id) {
+            let reason = format!("'deploy' was removed before the deploy of {version} had succeeded");
+            // The service exists, so this can't fail.
+            let _ = self.set_drain(id, true, &reason);
+        }
+    }
+
+    /// The record stays until the drain ends, so that no crash can lose both.
+    pub(super) fn forget_abandoned_deploy(&mut self, id: &str) {
+        if self.abandoned_deploy(id).map(mem::take).is_some() {
+            let service = self.entries[id].definition.service.clone();
+            self.deploys.jobs.push(DeployJob { service, work: Work { record: Record::default(), script: None } });
+        }
     }
 
     pub(in crate::local) fn restore_deploys(&mut self, records: DeployRecords, run: u32, now: Instant) {
@@ -151,7 +156,7 @@ impl Services {
         self.deploys.records = records;
 
         for id in Vec::from_iter(self.entries.iter().map(|entry| entry.definition.id().to_owned())) {
-            self.drain_if_abandoned(&id);
+            self.drain_abandoned_deploy(&id);
         }
     }
 

@@ -393,6 +393,9 @@ impl Services {
         }
         entry.is_drained = is_drained;
         entry.drain_reason = reason;
+        if !is_drained {
+            self.forget_abandoned_deploy(id);
+        }
 
         self.effects.announce_service(id, Change::Status);
         self.effects.save_service(id);
@@ -460,7 +463,7 @@ impl Services {
         self.checks.replace_defined(&id, checks);
         self.effects.announce_service(&id, Change::Status);
         self.list_checks(&id);
-        self.drain_if_abandoned(&id);
+        self.drain_abandoned_deploy(&id);
     }
 
     fn detach(&mut self, id: &str) -> Option<Detached> {

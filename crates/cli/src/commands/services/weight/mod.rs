@@ -362,7 +362,7 @@ async fn apply(agent: &Client, steps: &[Step], options: &Options<'_>, out: &mut 
 async fn require_other_instance(agent: &Client, step: &Step, instances: &[InstanceDocument]) -> Result {
     require_minimums(agent, instances, |instance| step.covers(instance)).await?;
     let emptied = shortfalls(instances, &Minimums::new(), |instance| step.covers(instance));
-    let Some(name) = emptied.keys().next().map(escape_control) else { return Ok(()) };
+    let Some(name) = emptied.first().map(|(name, _)| escape_control(name)) else { return Ok(()) };
     Err(format!(
         "{NOT_CHANGED}: with the weight 0, the service '{name}' would have no available instance; make another one \
          available, or add -allow-outage"
