@@ -137,7 +137,7 @@ groups:
         for: 3m
         labels: { severity: warning }
         annotations:
-          summary: The agents have {{ $value }} different sets of shared values.
+          summary: The agents have {{ $value }} different versions of the key-value store.
           description: Run `serf doctor` on an agent whose serf_values_digest differs.
 
   - name: serf-values
@@ -147,7 +147,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: The agent {{ $labels.instance }} does not receive the shared values of all its peers.
+          summary: The agent {{ $labels.instance }} does not receive the values of all its peers.
           description: Run `serf doctor` there for the cause.
 
       - alert: SerfValuesNearLimit
@@ -159,14 +159,14 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: The shared values are near a limit, at which writes fail.
+          summary: The key-value store is near a limit, at which writes fail.
           description: Run `serf doctor` for the limit and the remedy.
 
       - alert: SerfValuesNotStored
         expr: increase(serf_state_store_failures_total[10m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: The agent {{ $labels.instance }} cannot store shared values.
+          summary: The agent {{ $labels.instance }} cannot write the key-value store to disk.
           description: The disk of its data_dir is full or fails. Run `serf doctor` there.
 
   - name: serf-agents

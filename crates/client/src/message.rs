@@ -150,7 +150,7 @@ records! {
     #[non_exhaustive]
     MemberState {
         status: Text = "Status", "`alive`, `leaving`, `left` or `failed`.";
-        unreachable: bool = "Unreachable", "Whether the member is out of service because it does not answer, or flaps.";
+        unreachable: bool = "Unreachable", "Whether the member is out of rotation because it is silent or flaps.";
         since: Text = "Since", "When `status` or `unreachable` last changed: RFC 3339, in the agent's time zone.";
         cause: Text = "Cause", "The cause of that change, as in a [`HistoryEntry`].";
         reporter: Option<Text> = "Reporter", "The node that has declared the member unreachable or failed.";

@@ -60,7 +60,7 @@ pub(crate) async fn stream_events(cx: Context, Query(subscription): Query<Subscr
 
 fn invalid_type(filter: &str) -> ApiError {
     let hint = if filter.split(':').next() == Some(VALUES_KIND) {
-        "GET /v1/kv-changes?prefix=PREFIX streams the shared values".to_owned()
+        "GET /v1/kv-changes?prefix=PREFIX streams changes to the key-value store".to_owned()
     } else {
         format!("expected {}, user:NAME or query:NAME, separated by commas", KINDS.join(", "))
     };

@@ -21,9 +21,9 @@ const DEPRECATED: [&str; 3] = ["/v1/event", "/v1/query", "/v1/stats"];
 #[openapi(components(schemas(ErrorDocument)), security(("token" = []), ()), info(
     title = "Serf agent",
     version = "1",
-    description = "Members, services, shared values, events, queries and metrics of one agent. If `rpc_auth` is \
-                   set, all paths except `/healthz`, `/readyz` and `/v1/openapi.json` require it as a bearer token. \
-                   One of `tokens` can replace it; a request beyond its rights gets the status 403."
+    description = "Members, services, the key-value store, events, queries and metrics of one agent. If `rpc_auth` \
+                   is set, all paths except `/healthz`, `/readyz` and `/v1/openapi.json` require it as a bearer \
+                   token. One of `tokens` can replace it; a request beyond its rights gets the status 403."
 ))]
 struct Description;
 

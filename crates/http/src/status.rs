@@ -40,7 +40,7 @@ pub(crate) fn info_document(cx: &Context) -> Info {
 
 /// Get a summary of the agent's view
 ///
-/// The response is small. Poll it, and read the members or the shared values only when their revision has changed.
+/// The response is small. Poll it, and read the members or the key-value store only when their revision has changed.
 #[utoipa::path(get, path = "/v1/summary", responses((status = 200, description = "The summary.", body = Summary)))]
 pub(crate) async fn summary(cx: Context, _: Query<NoParameters>) -> Response {
     cx.expensive(|| Json(cx.core().summary())).await
@@ -83,13 +83,13 @@ fn health_in(state: NodeState) -> ApiResult<Health> {
 pub(crate) struct Ready {
     /// Always `ready`.
     status: &'static str,
-    /// For how many seconds the agent has failed to fetch newer shared values of its peers, or `null`.
+    /// For how many seconds the agent has failed to fetch newer values from its peers, or `null`.
     values_lag_seconds: Option<u64>,
 }
 
 /// Check whether the agent has caught up
 ///
-/// The status is 200 while the agent has the members, services and shared values of its cluster, and is not stopping.
+/// The status is 200 while the agent has the members, services and key-value store of its cluster, and is not stopping.
 /// Otherwise it is 503, with the reason and a remedy.
 #[utoipa::path(get, path = "/readyz", security(()),
     responses((status = 200, description = "Clients can rely on the agent.", body = Ready)))]

@@ -41,7 +41,7 @@ struct ValueEvent {
     entry: Option<serde_json::Value>,
 }
 
-/// Stream the changes of shared values
+/// Stream changes to the key-value store
 ///
 /// Sends server-sent events until the client disconnects or the agent exits: `put` for each current value, then
 /// `synced`, then `put` and `delete`. A slow client skips versions of a key, but always receives the latest one.

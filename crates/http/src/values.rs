@@ -28,7 +28,7 @@ use crate::parameters::{NoParameters, not_empty};
 /// A list is sent in pieces of about this many bytes. The node waits while the agent encodes a piece.
 const PIECE_BYTES: usize = 256 << 10;
 
-const NO_CONDITIONS: &str = "shared values have no locks and no conditional writes: the last write wins";
+const NO_CONDITIONS: &str = "the key-value store has no locks and no conditional writes: the last write wins";
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -57,7 +57,7 @@ pub(crate) struct KeyParameter {
     full_key: Option<String>,
 }
 
-/// Shared values, sorted by key.
+/// Values in the key-value store, sorted by key.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "`list_values` writes this document in pieces")]
 struct SharedValueList {
@@ -105,7 +105,7 @@ struct WrittenValue {
     warning: Option<&'static str>,
 }
 
-/// List shared values
+/// List the values in the key-value store
 ///
 /// Returns the same document as `serf kv list -format=json`. The status is 503 until the agent has caught up with its
 /// cluster.
@@ -140,7 +140,7 @@ fn next_piece(values: &mut impl Iterator<Item = (usize, SharedValue)>) -> Vec<u8
     piece
 }
 
-/// Read a shared value
+/// Read a value
 ///
 /// The status is 404 if the key does not exist, and 503 until the agent has caught up with its cluster.
 #[utoipa::path(get, path = "/v1/kv/{key}",
@@ -192,7 +192,7 @@ fn percent_encoded(name: &str) -> String {
     text
 }
 
-/// List the versions of a shared value
+/// List the versions of a value
 ///
 /// Returns the same document as `serf kv history -format=json`. The status is 404 if the agent has no version of the
 /// key, and 503 until it has caught up with its cluster.
@@ -224,7 +224,7 @@ pub(crate) struct ValueRevert {
     current_time: Option<String>,
 }
 
-/// Restore an earlier version of a shared value
+/// Restore an earlier version of a value
 ///
 /// Writes that version again with its flags, or deletes the key if the version is a deletion. The status is 404 if the
 /// agent has no such version, and 409 if `time` or `current_time` does not match.
@@ -258,7 +258,7 @@ pub(crate) async fn revert_value(
     Ok(Json(WrittenValue { key, warning }).into_response())
 }
 
-/// Write a shared value
+/// Write a value
 ///
 /// The body is the value, whatever its content type, with at most 64 KiB. The last write wins. The status is 413 if the
 /// cluster is full, and 503 if fewer members than `copies` are alive. It is 504 if too few members have confirmed their
@@ -280,7 +280,7 @@ pub(crate) async fn put_value(
     write(&cx, Change::Put(value), &parameters, &headers).await
 }
 
-/// Delete a shared value
+/// Delete a value
 ///
 /// A key that does not exist is not an error.
 #[utoipa::path(delete, path = "/v1/kv/{key}",

@@ -201,7 +201,7 @@ impl Entry {
 
     fn remedy(&self, step: Step) -> String {
         match step {
-            Step::Needs => "`serf services` and `serf members` show what is out of service.".to_owned(),
+            Step::Needs => "`serf services` and `serf members` show what is out of rotation.".to_owned(),
             Step::Write if self.renderer == Renderer::Agent => {
                 format!("Check the free space, and {WRITE_REMEDY}.")
             }

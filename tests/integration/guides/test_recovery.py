@@ -145,7 +145,7 @@ def test_cluster_is_rebuilt_from_the_admin_key_and_a_backup(cluster):
     assert web1.attempt("kv put motd changed").returncode == 1
 
     start(stolen, "web-3.json")
-    until("the refusal", lambda: bool(re.search(rf"refused the gossip key.*{re.escape(stolen.ip)}", admin.log())))
+    until("the refusal", lambda: bool(re.search(rf"refused the encryption key.*{re.escape(stolen.ip)}", admin.log())))
     assert stolen.attempt(f"join {admin.ip}").returncode == 1
     assert not set(keyring(stolen)) & set(keyring(admin))
     assert admin.statuses().get(stolen.name) is None

@@ -42,7 +42,7 @@ pub fn check_data_dir(loaded: &mut Loaded) {
         }
         Some(error) => {
             let effect =
-                "the agent will start and take the shared values from its peers, but may reject writes";
+                "the agent will start and fetch the key-value store from its peers, but may reject writes";
             loaded.report(Kind::Warning, KEY, serfdom::text::with_causes(&error), effect);
         }
     }

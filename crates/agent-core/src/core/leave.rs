@@ -12,13 +12,13 @@ use super::Core;
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub enum NotHandedOver {
     #[error(
-        "shared values may be lost, because no other member has confirmed them: compare `serf kv export` on \
-         another member with your last writes, and repeat those that are missing"
+        "writes to the key-value store may be lost, because no other member has confirmed them: compare \
+         `serf kv export` on another member with your last writes, and repeat those that are missing"
     )]
     Lost,
     #[error(
-        "shared values may be lost, because no other member has confirmed them: keep the data directory, and \
-         start the agent again to pass them on"
+        "writes to the key-value store may be lost, because no other member has confirmed them: keep the \
+         data directory, and start the agent again to pass them on"
     )]
     OnlyOnDisk,
 }

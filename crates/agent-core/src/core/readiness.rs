@@ -23,11 +23,11 @@ pub enum NotReady {
     )]
     NoMemberStates,
     #[error(
-        "the agent has not caught up with the shared values, and `serf kv status` lists what it waits for: {WAYS_OUT}"
+        "the agent has not caught up with the key-value store, and `serf kv status` lists what it waits for: {WAYS_OUT}"
     )]
     Unconfirmed,
     #[error(
-        "the shared values of this agent belong to another cluster: run `serf kv status`, and then \
+        "the key-value store of this agent belongs to another cluster: run `serf kv status`, and then \
          `serf kv discard` or `serf kv merge`"
     )]
     Apart,

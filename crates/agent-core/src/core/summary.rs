@@ -34,11 +34,11 @@ pub struct Summary {
     lost_sites: Vec<String>,
     /// Changes with the member list. Compare it only for equality.
     members_revision: String,
-    /// Changes with the shared values. Compare it only for equality, and not across a restart of the agent.
+    /// Changes with the key-value store. Compare it only for equality, and not across a restart of the agent.
     values_revision: String,
-    /// Whether the agent has caught up with the shared values of its cluster.
+    /// Whether the agent has caught up with the key-value store of its cluster.
     values_confirmed: bool,
-    /// For how many seconds the agent has failed to fetch newer shared values of its peers, or `null`.
+    /// For how many seconds the agent has failed to fetch newer values from its peers, or `null`.
     values_lag_seconds: Option<u64>,
     /// The templates of this agent, and of `serf render` on it, whose last update has failed.
     failing_templates: Vec<FailingTemplate>,

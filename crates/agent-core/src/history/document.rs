@@ -70,7 +70,7 @@ struct EntryDocument {
 struct StateDocument {
     /// `alive`, `leaving`, `left` or `failed`.
     status: String,
-    /// Whether the member is out of service because it does not answer, or flaps.
+    /// Whether the member is out of rotation because it does not answer, or flaps.
     unreachable: bool,
     /// When `status` or `unreachable` last changed.
     #[schema(format = DateTime)]

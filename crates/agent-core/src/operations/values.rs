@@ -294,7 +294,7 @@ async fn revert_prefix(core: &Core, request: RevertRequest, token: Option<&str>)
 
     if !request.is_dry_run {
         let prefix = logged_name(request.prefix.as_bytes());
-        log::info!(target: "agent", "restored deleted shared values: prefix={prefix} keys={}", reverted.count);
+        log::info!(target: "agent", "restored deleted values: prefix={prefix} keys={}", reverted.count);
     }
     Ok(reverted)
 }

@@ -81,9 +81,9 @@ fn table(p: &mut Page, reading: &Reading, cluster: &ClusterView) {
     // Agreement
     p.gauge("serf_members_digest", "Equal on agents that list the same members as alive.")
         .optional(cluster.members_digest);
-    p.gauge("serf_services_digest", "Equal on agents that have the same instances in service.")
+    p.gauge("serf_services_digest", "Equal on agents that have the same instances in rotation.")
         .optional(cluster.services_digest);
-    p.gauge("serf_values_digest", "Equal on agents that have the same shared values.").optional(cluster.values_digest);
+    p.gauge("serf_values_digest", "Equal on agents with the same key-value store.").optional(cluster.values_digest);
 
     // Events and queries
     p.counter("serf_user_events_total", "New user events by name.").by("name", &reading.events);
@@ -97,24 +97,24 @@ fn table(p: &mut Page, reading: &Reading, cluster: &ClusterView) {
         .durations_by("script", &by_program(&reading.scripts));
 
     // Replicated state
-    p.gauge("serf_shared_keys", "Keys of shared values, including deleted ones.").value(gauges.shared_keys);
-    p.gauge("serf_shared_bytes", "Size of the shared keys and values.").value(gauges.shared_bytes);
+    p.gauge("serf_shared_keys", "Keys in the key-value store, including deleted ones.").value(gauges.shared_keys);
+    p.gauge("serf_shared_bytes", "Size of the key-value store's keys and values.").value(gauges.shared_bytes);
     p.gauge("serf_deleted_keys", "Deleted keys that are not forgotten yet.").value(gauges.deleted_keys);
     p.gauge("serf_deleted_bytes", "Size of the deleted keys that are not forgotten yet.").value(gauges.deleted_bytes);
     p.counter("serf_deletions_forgotten_total", "Deleted keys that this node has forgotten.")
         .value(serf.deletions_forgotten);
-    p.gauge("serf_values_confirmed", "1 if the node has caught up with the shared values, otherwise 0.")
+    p.gauge("serf_values_confirmed", "1 if the node has caught up with the key-value store, otherwise 0.")
         .value(u8::from(gauges.values_confirmed));
-    p.gauge("serf_values_lag_seconds", "Time for which the node has failed to fetch newer shared values.")
+    p.gauge("serf_values_lag_seconds", "Time for which the node has failed to fetch newer values.")
         .value(gauges.values_lag.as_secs_f64());
-    p.counter("serf_values_dropped_total", "Live shared values that this node has dropped.").value(serf.values_dropped);
-    p.gauge("serf_foreign_members", "Live members with the shared values of another cluster.")
+    p.counter("serf_values_dropped_total", "Live values that this node has dropped.").value(serf.values_dropped);
+    p.gauge("serf_foreign_members", "Live members with the key-value store of another cluster.")
         .value(gauges.foreign_members);
     p.gauge("serf_wrong_clocks", "Members whose clock differs from those of the cluster.").value(gauges.wrong_clocks);
     p.gauge("serf_member_states", "Live members that have set a state.").value(gauges.member_states);
-    p.counter("serf_state_writes_total", "Writes of this node to shared values and to the state of its services.")
+    p.counter("serf_state_writes_total", "Writes of this node to the key-value store and to its services' state.")
         .value(serf.state_writes);
-    p.counter("serf_state_store_failures_total", "Failed writes of shared values to the data directory.")
+    p.counter("serf_state_store_failures_total", "Failed writes of the key-value store to the data directory.")
         .value(serf.state_store_failures);
     p.counter("serf_state_repairs_total", "Repairs of replicated state that this node has begun.")
         .value(serf.state_repairs);

@@ -40,7 +40,7 @@ pub enum StartError {
     },
     /// The node was drained in its last run, but the tags leave no room for the tag `drained`.
     #[error(
-        "Failed to restore the drain: {source}\n    (shorten the tags, or delete {} to start in service)",
+        "Failed to restore the drain: {source}\n    (shorten the tags, or delete {} to start in rotation)",
         path.display()
     )]
     #[non_exhaustive]
@@ -111,7 +111,7 @@ pub enum LeaveError {
     #[error(transparent)]
     Node(#[from] serfdom::Error),
     /// No member that stays has confirmed the shared values of the node. It has tried to leave all the same.
-    #[error("shared values may be lost, because no other member has confirmed them")]
+    #[error("writes to the key-value store may be lost, because no other member has confirmed them")]
     NotHandedOver,
 }
 

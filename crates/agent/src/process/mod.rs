@@ -305,7 +305,7 @@ impl Process {
             handed_over = self.agent.core().hand_over() => handed_over,
             // A shutdown would wait for the hand-over again.
             () = next_stop_signal(&mut self.signals) => {
-                log::warn!(target: "agent", "exiting before another member has confirmed the shared values");
+                log::warn!(target: "agent", "exiting before another member has confirmed the latest values");
                 return FAILURE;
             }
         };

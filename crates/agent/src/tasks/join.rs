@@ -94,8 +94,8 @@ fn warn_of_invitation(serf: &Serf, error: &serfdom::Error) {
     if error.to_string().contains("could decrypt") && serf.trust().status().is_some() {
         log::warn!(
             target: "agent",
-            "no member has handed over the gossip key, so the invitation may be revoked or for another cluster: check \
-             `serf trust list` on a member"
+            "no member has handed over the encryption key, so the invitation may be revoked or for another cluster: \
+             check `serf trust list` on a member"
         );
     }
 }

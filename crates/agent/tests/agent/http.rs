@@ -39,7 +39,7 @@ fn error_of_a_parameter_has_its_name_and_the_remedy() {
         ("GET /v1/kv-changes?key=a&prefix=a", "give 'key' or 'prefix', not both"),
         (
             "GET /v1/events?type=user,kv:flags/",
-            r#"invalid type "kv:flags/": GET /v1/kv-changes?prefix=PREFIX streams the shared values"#,
+            r#"invalid type "kv:flags/": GET /v1/kv-changes?prefix=PREFIX streams changes to the key-value store"#,
         ),
     ] {
         let reply = send(&http, request, &[], "");

@@ -11,10 +11,10 @@ pub(crate) const COMMAND: Command = Command {
         rejected. A script may pass other words, which are ignored.",
     flags: &[FORMAT],
     document: r#"{"left": true}"#,
-    output: "The command returns once another member has all of this node's shared values and the leave \
-        has been gossiped. The agent then exits.",
+    output: "The command returns once another member has everything in this node's key-value store and \
+        the leave has been gossiped. The agent then exits.",
     failure: "The agent could not be reached or could not leave. The command also fails if no member \
-        confirms the shared values within 20 seconds, although the agent still leaves and exits.",
+        confirms those values within 20 seconds, although the agent still leaves and exits.",
     examples: &[("serf leave", "Remove this machine from the cluster.")],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN

@@ -129,7 +129,7 @@ fn preview(
     if !members.is_empty() {
         lines.push(escape_control(format!("Would shut out {}", members.join(", "))));
     }
-    lines.push(format!("Would {} the gossip key", if rotates { "replace" } else { "keep" }));
+    lines.push(format!("Would {} the encryption key", if rotates { "replace" } else { "keep" }));
 
     let id = invitation.map_or(target, |invitation| &invitation.id);
     out.report(

@@ -92,7 +92,7 @@ fn outage_that_no_check_has_noticed_yet_stops_the_rollout() {
     // `a` is still listed as passing, but replaces no other member.
     let (is_ok, text) = run(&b, "query", "-node=b -at-a-time=1 -health-timeout=1s deploy");
     assert!(
-        !is_ok && !has_run(&b) && text.contains("out of service: a (service 'web': check 'up'"),
+        !is_ok && !has_run(&b) && text.contains("out of rotation: a (service 'web': check 'up'"),
         "{text}"
     );
 
@@ -224,7 +224,7 @@ fn query_that_a_drained_member_holds_up_warns_once() {
 #[test]
 fn rollout_stops_before_the_last_healthy_server() {
     let [a, b] = one_of_two_broken("");
-    let error = "Error: a is the last healthy member of the service 'web'; out of service: b (failing). \
+    let error = "Error: a is the last healthy member of the service 'web'; out of rotation: b (failing). \
                  Repair the other members, or add -allow-outage\n";
 
     for size in [1, 2] {

@@ -227,7 +227,7 @@ fn render_command_names_an_agent_without_services_and_values() {
         agent.write("in", template);
         let (is_rendered, error) = run(&agent, "render", &agent.path("in").display().to_string());
         assert!(
-            !is_rendered && error.contains("the agent does not support services or shared values"),
+            !is_rendered && error.contains("the agent does not support services or the key-value store"),
             "{error}"
         );
     }

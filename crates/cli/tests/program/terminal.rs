@@ -281,7 +281,7 @@ fn mistakes_get_a_short_hint_on_a_terminal_only() {
         ("rtt", "Run `serf help rtt`"),
         ("rtt nosuch", "`serf members` lists the names"),
         ("monitor -log-level=all", "-log-level is trace"),
-        ("kv list", "no shared values"),
+        ("kv list", "the key-value store is empty"),
         ("checks", "no checks and no services"),
     ] {
         let (shown, in_pipe) = (screen(&a.rpc, line), piped(&a.rpc, line));

@@ -129,9 +129,9 @@ fn leave_without_a_hand_over_fails_and_stops_the_agent() {
 
     let output = writer.cli("leave", &[]);
     assert_eq!(output.status.code(), Some(1));
-    assert!(text(&output).contains("shared values may be lost"), "{}", text(&output));
+    assert!(text(&output).contains("writes to the key-value store may be lost"), "{}", text(&output));
     assert_eq!(writer.exit_code(), Some(1));
-    assert!(writer.log().contains("agent: shared values may be lost"));
+    assert!(writer.log().contains("agent: writes to the key-value store may be lost"));
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn two_new_nodes_wait_for_their_other_seeds_until_an_operator_accepts() {
     form_cluster(&[&a, &b]);
 
     a.wait_log("has not run");
-    wait_not_ready(&http, "has not caught up with the shared values");
+    wait_not_ready(&http, "has not caught up with the key-value store");
     assert!(!run(&a, "kv", "export").0);
     assert!(text(&a.cli("info", &[])).contains(&seeds[2]));
     assert!(!a.path("ran").exists() && !b.path("ran").exists());
@@ -299,7 +299,7 @@ fn staging_machine_does_not_change_the_values_of_production() {
     moved.start(&[]);
 
     let http = address(&moved, "HTTP");
-    wait_not_ready(&http, "belong to another cluster");
+    wait_not_ready(&http, "belongs to another cluster");
     moved.wait_log("serf kv discard");
     wait_finding(&a, "foreign-values: moved");
     for agent in [&a, &b] {

@@ -12,7 +12,9 @@ use crate::Client;
 #[non_exhaustive]
 pub enum CallError {
     /// The agent is one of HashiCorp's Serf, or a version of Serfdom without this call.
-    #[error("the agent does not support services or shared values; upgrade it to this version of Serfdom")]
+    #[error(
+        "the agent does not support services or the key-value store; upgrade it to this version of Serfdom"
+    )]
     Unsupported,
     /// The agent has rejected the call, or the connection has failed.
     #[error(transparent)]

@@ -45,7 +45,8 @@ faults! {
         "Set the clocks of the other machines, and let NTP keep them right.";
     /// A member has the values of [another cluster](values.md#two-clusters).
     Error FOREIGN_VALUES: ForeignValues { ages: String }
-        "Its shared values belong to another cluster, so none are exchanged with it.{ages}", "{RESOLVE_FOREIGN}";
+        "Its key-value store belongs to another cluster, so no values are exchanged with it.{ages}",
+        "{RESOLVE_FOREIGN}";
     /// A tag can't be used as it is.
     Warning "invalid-tag": InvalidTag { text: String } "Its {text}.",
         "Change the tag in its configuration, or with `serf tags` there.";
@@ -61,7 +62,7 @@ faults! {
         "If they are right, run `serf trust role {word} -add` with {flags}.";
     /// A member has `trust_audit`, so it obeys everyone until you finish [the
     /// change](security.md#turn-it-on-in-a-running-cluster).
-    Error "audit-mode": AuditMode "It has 'trust_audit' set, so it obeys any machine that knows the gossip key.",
+    Error "audit-mode": AuditMode "It has 'trust_audit' set, so it obeys any machine that knows the encryption key.",
         "Once all members have invitations, remove 'trust_audit' on that node and run `serf restart` there.";
     /// A member's release is too old for the cluster's [collections](security.md#collect-deletions).
     Error "upgrade-needed": MissesCollections

@@ -30,21 +30,21 @@ const END_WAIT: &str = "Start those members. If they are gone for good, run `ser
 faults! {
     /// The agent has no values yet, because it hasn't reached its cluster.
     Error VALUES_UNKNOWN: Unknown { awaited: String }
-        "Its reads of shared values fail until it has caught up, and it is waiting for {awaited}.",
+        "Its reads from the key-value store fail until it has caught up, and it is waiting for {awaited}.",
         "Correct the other findings, or try again in a moment. Run `serf force-leave NAME` for a member that is gone \
          for good. If there is no cluster yet, `serf kv accept` starts without one.";
     /// The agent [is waiting](running.md#when-members-are-gone) for silent members or seeds, or serves possibly stale
     /// values without them.
     Error VALUES_UNCONFIRMED: Unconfirmed { awaited: String, effect: &'static str }
-        "It has not caught up with the shared values, and is waiting for {awaited}. Until then, reads {effect}, and \
-         handlers and templates that use values are on hold.",
+        "It has not caught up with the key-value store, and is waiting for {awaited}. Until then, reads {effect}, \
+         and handlers and templates that use values are on hold.",
         "{END_WAIT}";
     PossiblyStale { awaited: String }
         "It serves possibly stale values, because it has not heard from {awaited}. This ends when most members are \
          back, or after reconnect_timeout.",
         "{END_WAIT}";
     /// The agent can't fetch newer values.
-    Error VALUES_BEHIND: Behind "It is out of sync with its peers, and keeps failing to fetch newer shared values.",
+    Error VALUES_BEHIND: Behind "It is out of sync with its peers, and keeps failing to fetch newer values.",
         "Allow TCP and UDP between the gossip ports. `serf doctor` on that machine tests them.";
     /// The agent's tags or `protocol` leave no room for values and services.
     Error "values-off": NoState
@@ -52,10 +52,10 @@ faults! {
         "Shorten its tags, or remove the setting 'protocol'.";
     /// Most members have the values of [another cluster](values.md#two-clusters) than this agent.
     Error "foreign-values": Apart { names: String, ages: String }
-        "It exchanges no shared values with the members of another cluster: {names}.{ages}", "{RESOLVE_FOREIGN}";
+        "It exchanges no values with the members of another cluster: {names}.{ages}", "{RESOLVE_FOREIGN}";
     /// Live values use more than 80 % of the keys or bytes.
     Error "values-full": Full { used: usize, max: usize, unit: &'static str }
-        "The shared values use {used} of {max} {unit}, and writes beyond that fail.", "Delete or shorten values.";
+        "The key-value store uses {used} of {max} {unit}, and writes beyond that fail.", "Delete or shorten values.";
     /// [Tombstones](values.md#deletions) use more than half of their space.
     Error "many-deletions": ManyDeletions { count: usize, bytes: usize, obstacle: String }
         "Its {count} deleted keys ({bytes} bytes) fill more than half of the space for tombstones, and new keys are \
@@ -65,7 +65,7 @@ faults! {
          file.";
     /// The agent has dropped values that its cluster does not have. It ends when you delete their file.
     Error "values-dropped": Dropped { count: u64 }
-        "It has dropped {count} shared value(s) that its cluster does not have.",
+        "It has dropped {count} value(s) that its cluster does not have.",
         "If it has a data directory, they are in dropped-values-N.json there. Some may have been deleted on purpose, \
          so write only the ones you need, with `serf kv put`.";
     /// The agent [retains values](security.md#retained-values) whose writer has lost the right, and can't pass them on.

@@ -242,7 +242,7 @@ function instanceProblems(instance, member, onsets) {
   if (status === "failed" || status === "leaving") return [absence(status, member)];
   if (status === "unreachable") {
     const problem = absence(status, member);
-    return [instance.available ? { ...problem, text: `${problem.text}, still in service` } : problem];
+    return [instance.available ? { ...problem, text: `${problem.text}, still in rotation` } : problem];
   }
 
   // An application is expected to be down while a deploy holds it.

@@ -91,9 +91,9 @@ function outageWarning(node, serviceId) {
 
 /** @param {DrainTarget} target */
 function effectOfDrain({ serviceId, isDrained }) {
-  if (isDrained && serviceId) return "the instance returns to service, unless it fails or its member is drained.";
-  if (isDrained) return "its instances return to service, unless they fail or have a drain of their own.";
-  return `a drain takes ${serviceId ? "this instance" : "all its instances"} out of service.`;
+  if (isDrained && serviceId) return "the instance goes back into rotation, unless it fails or its member is drained.";
+  if (isDrained) return "its instances go back into rotation, unless they fail or have a drain of their own.";
+  return `a drain takes ${serviceId ? "this instance" : "all its instances"} out of rotation.`;
 }
 
 /** @param {Instance} instance */

@@ -231,8 +231,8 @@ pub static GROUPS: &[Group] = &[
         node("data_dir", Text("path", |c, path| assign(&mut c.data_dir, Some(path.into()))),
             "directory for all that the node keeps across restarts; see [Data directory](#data-directory)")
             .owner(Owner::Both).verbatim()
-            .flag("data-dir", "PATH", "Keep the snapshot, drains, registered services and shared values in this \
-                directory, so that they survive a restart. The agent creates it if it is missing."),
+            .flag("data-dir", "PATH", "Keep the snapshot, drains, registered services and key-value store in \
+                this directory, so that they survive a restart. The agent creates it if it is missing."),
         node("snapshot_path", Text("path", |c, path| assign(&mut c.snapshot_path, Some(path.into()))),
             "file that stores members and clocks across restarts; see [Snapshot](running.md#snapshot)")
             .owner(Owner::Both).verbatim()
@@ -311,7 +311,7 @@ pub static GROUPS: &[Group] = &[
         node("tombstone_timeout", Time(Duration::ZERO, Duration::MAX, |c| &mut c.tombstone_timeout),
             "how long members that left stay listed"),
         node("deletion_retention", Time(ms(1000), YEAR, |c| &mut c.deletion_retention),
-            "least time for which the deletion of a [shared value](../values.md) is remembered").strict(),
+            "least time for which the deletion of a key in the [key-value store](../values.md) is remembered").strict(),
     ] },
     Group { title: "Log and metrics", rows: &[
         agent("log_level", Type::Text, "lowest level to print: `trace`, `debug`, `info`, `warn`, `err`")

@@ -118,7 +118,7 @@ async fn damaged_file_stops_the_start_until_it_is_moved_away() {
 
     let error = Serf::start(data.config(&network, 2)).await.unwrap_err();
     let remedy =
-        "restore a backup, or move the file away so that the node fetches the shared values from its peers";
+        "restore a backup, or move the file away so that the node fetches the key-value store from its peers";
     let expected =
         format!("{} is damaged at byte 20: a record has a wrong checksum; {remedy}", path.display());
     assert_eq!((error.to_string(), fs::read(&path).unwrap()), (expected, bytes));

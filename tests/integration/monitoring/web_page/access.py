@@ -190,7 +190,7 @@ def agent_without_its_cluster_does_not_look_like_an_empty_one(page):
     page.shows(".empty", "Values are not available", "not caught up")
 
     seed.start()
-    page.shows(".empty", "No shared values yet")
+    page.shows(".empty", "No values yet")
     page.go("")
     page.shows(".service", "web 1 of 1")
     assert not page.texts("#incomplete")

@@ -252,7 +252,7 @@ def state_from_before_the_start_has_no_exact_time(page):
 
 def slash_moves_to_the_search(page):
     page.open(PageAgent("lb-1"), "values")
-    page.shows(".empty", "No shared values yet")
+    page.shows(".empty", "No values yet")
     page.press("/", "a/b")
     assert (page.focused(), page.fragment()) == ("Search values", "#/values?q=a%2Fb")
 

@@ -66,7 +66,7 @@ def values_are_browsed_and_followed(page):
     local = PageAgent("lb-1")
     other = PageAgent("lb-2", local)
     page.open(local, "values")
-    page.shows(".empty", "No shared values yet")
+    page.shows(".empty", "No values yet")
 
     for key, value in {"flags/dark": b"on", "flags/shop/cart": b"v2", "logo": b"\xff\x00"}.items():
         other.put(key, value)

@@ -23,8 +23,8 @@ use self::history::DeletedValue;
 use self::versions::{Version, Versions};
 use super::Core;
 
-pub(super) const NO_DATA_DIR: &str = "this agent keeps the shared values only in memory, so they will be lost if all \
-    nodes go down together; set data_dir or -data-dir";
+pub(super) const NO_DATA_DIR: &str = "this agent keeps the key-value store only in memory, so it will be lost if \
+    all nodes go down together; set data_dir or -data-dir";
 
 /// Maximum wait for the copies of all values. A restored backup can have 64 MiB.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -93,7 +93,7 @@ impl ValueStore {
         };
         self.explained(result)?;
 
-        log::debug!(target: "agent", "wrote a shared value: key={}", logged_name(change.key().as_bytes()));
+        log::debug!(target: "agent", "wrote a value: key={}", logged_name(change.key().as_bytes()));
         Ok(self.take_warning())
     }
 
@@ -123,7 +123,7 @@ impl ValueStore {
         };
         self.explained(result)?;
 
-        log::info!(target: "agent", "executed a command for the shared values: command={command}");
+        log::info!(target: "agent", "executed a command for the key-value store: command={command}");
         Ok(())
     }
 
@@ -220,7 +220,7 @@ impl Core {
             client.as_deref().map_or(values, |client| values.for_client(client)).delete_prefix(prefix).await;
         self.values().explained(result)?;
 
-        log::info!(target: "agent", "deleted shared values: prefix={} keys={count}", logged_name(prefix.as_bytes()));
+        log::info!(target: "agent", "deleted values: prefix={} keys={count}", logged_name(prefix.as_bytes()));
         Ok(count)
     }
 }

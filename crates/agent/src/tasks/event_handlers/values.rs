@@ -160,7 +160,7 @@ impl HandlerWatch {
             let Error::Failed(Failure::State(error)) = error else { return };
 
             // Shorter tags can end this.
-            log::warn!(target: "agent", "script '{script}' receives no shared values: {error}");
+            log::warn!(target: "agent", "script '{script}' receives no values: {error}");
             while self.serf.values().get("") == Err(error.clone()) {
                 if self.tag_changes.changed().await.is_err() {
                     return;

@@ -107,7 +107,8 @@ pub(crate) const COMMAND: Command = Command {
     ],
     connects: false,
     prefix: "==> ",
-    failure: "The agent could not start, exited without leaving the cluster, or may have lost shared values.",
+    failure: "The agent could not start, exited without leaving the cluster, or may have lost writes to \
+        the key-value store.",
     examples: &[
         ("serf agent -node=web-1 -tag role=web -join=10.0.0.7", "Run a node with a tag and join a cluster."),
         ("serf agent -config-dir=/etc/serf", "Run as a service."),

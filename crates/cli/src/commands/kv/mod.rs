@@ -26,7 +26,7 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Read, write and watch the key-value store",
     usage: "SUBCOMMAND [options] [ARGUMENT...]",
     about: "Use the key-value store for small settings that every machine needs, such as feature flags. \
-        Every agent keeps a copy of these shared values, and catches up after it has been offline.\n\
+        Every agent keeps a copy of the store, and catches up after it has been offline.\n\
         The store is eventually consistent: there are no locks, and the last write wins. Roles can limit \
         who may write, but every member can read everything, so do not store secrets in it.",
     subcommands: SUBCOMMANDS,

@@ -41,7 +41,7 @@ pub(super) async fn list(flags: &Flags, out: &mut Output) -> Result {
     if out.is_json {
         out.report("", &json!({"values": values}));
     } else if values.is_empty() && prefix.is_empty() {
-        note("the cluster has no shared values. `serf kv put KEY VALUE` sets one.");
+        note("the key-value store is empty. `serf kv put KEY VALUE` sets a key.");
     } else if values.is_empty() {
         note(&format!("no key begins with {}.", quote(prefix.as_bytes())));
     } else if out.is_terminal {

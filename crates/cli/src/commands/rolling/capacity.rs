@@ -307,7 +307,7 @@ impl Capacity {
         if names.is_empty() {
             return "the other members have left it".to_owned();
         }
-        format!("out of service: {}", first_of(&names, NAMES_SHOWN))
+        format!("out of rotation: {}", first_of(&names, NAMES_SHOWN))
     }
 }
 

@@ -329,7 +329,7 @@ mod tests {
         assert_eq!(next_batch("a b", test).await, "a");
 
         let outage = next_batch("a b c", |_| unanswered()).await;
-        assert!(outage.ends_with("out of service: b (not tested: lost), c (not tested: lost)"), "{outage}");
+        assert!(outage.ends_with("out of rotation: b (not tested: lost), c (not tested: lost)"), "{outage}");
     }
 
     #[tokio::test]

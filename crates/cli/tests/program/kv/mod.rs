@@ -314,7 +314,7 @@ fn hashicorps_agent_gives_one_sentence_for_each_verb() {
         assert_fails(
             &agent,
             &arguments,
-            "Error: the agent does not support services or shared values; upgrade it",
+            "Error: the agent does not support services or the key-value store; upgrade it",
         );
     }
 }

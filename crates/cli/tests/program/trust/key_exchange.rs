@@ -11,7 +11,7 @@ use super::{
 use crate::agents::Agent;
 use crate::harness::wait::until;
 
-const REVOKED: &str = "gossip key: the invitation is revoked";
+const REVOKED: &str = "encryption key: the invitation is revoked";
 
 /// A file that the release 0.2.0 has made.
 fn issued(name: &str) -> String {
@@ -47,7 +47,7 @@ fn invitation_of_0_2_0_joins_after_three_rotations_until_it_is_revoked() {
 
     let mut web = start_member(&ops, released_member(&ops));
     assert_eq!(keyring(&web), keyring(&ops));
-    web.wait_log("fetched the current gossip key: from=ops");
+    web.wait_log("fetched the current encryption key: from=ops");
 
     // The data directory belongs to the fetched key, and a damaged file of proofs is replaced.
     web.kill();
@@ -86,7 +86,7 @@ fn foreign_invitation_gets_no_key() {
     assert_fails(&foreign, &format!("join {}", ops.gossip), "no installed keys could decrypt");
 
     for agent in [&ops, &foreign] {
-        agent.wait_log("gossip key: the two invitations are not from the same admin key");
+        agent.wait_log("encryption key: the two invitations are not from the same admin key");
     }
     assert_ne!(keyring(&foreign), keyring(&ops));
 }

@@ -138,7 +138,7 @@ fn dry_runs_leave_the_invitation_the_role_and_the_key_alone() {
     let before = (trust_list(&ops), keyring(&ops));
 
     let text = succeed(&ops, "revoke web-1 -dry-run");
-    assert!(text.ends_with("Would shut out web-1\nWould replace the gossip key\n"), "{text}");
+    assert!(text.ends_with("Would shut out web-1\nWould replace the encryption key\n"), "{text}");
     assert_fails(&ops, "revoke ops -dry-run", "has this invitation itself");
 
     let text = succeed(&ops, "trust role web -add -service=api -dry");

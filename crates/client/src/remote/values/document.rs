@@ -52,7 +52,7 @@ pub struct Version {
     pub time: Option<String>,
 }
 
-/// A shared value.
+/// A value in the key-value store.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, expecting = r#"an object such as {"key": "a", "value": "b"}"#)]

@@ -30,7 +30,7 @@ export function valuesView({ subject, parameters }) {
     const waiting = valuesError
       ? parts.empty("Values are not available", `The agent reports: ${valuesError}.`)
       : parts.empty("Loading…");
-    return [parts.heading("Shared values", ""), h("div.panel", null, waiting)];
+    return [parts.heading("Key-value store", ""), h("div.panel", null, waiting)];
   }
 
   if (task?.subject !== subject) task = null;
@@ -48,7 +48,7 @@ export function valuesView({ subject, parameters }) {
 
   return [
     parts.heading(
-      "Shared values",
+      "Key-value store",
       `${plural(values.length, "key")}. Every member has a copy. The last write wins.`,
       create,
     ),
@@ -66,7 +66,7 @@ const button = (text, onclick, style = "") => h(`button${style}`, { key: text, t
 /** @param {SharedValue[]} values @param {string} folder @param {string} selected @param {string} [query] */
 function list(values, folder, selected, query) {
   if (!values.length && !query) {
-    return parts.empty("No shared values yet", "Try ", parts.code("serf kv put flags/dark-mode on"));
+    return parts.empty("No values yet", "Try ", parts.code("serf kv put flags/dark-mode on"));
   }
 
   // A search covers all folders.

@@ -43,7 +43,7 @@ impl MemberLog {
         let text = match record.cause() {
             cause if record.status() == Status::Failed => format!("member '{name}' has failed: {cause}"),
             Cause::Answered => format!("member '{name}' is reachable again"),
-            Cause::Flapping => format!("member '{name}' is flapping: its return to service is delayed"),
+            Cause::Flapping => format!("member '{name}' is flapping: its return to rotation is delayed"),
             cause => format!("member '{name}' is unreachable: {cause}"),
         };
         cx.outbox.push(Event::Notice(Notice::new(Severity::Info, Topic::Serf, text, suppressed)));

@@ -31,7 +31,7 @@ pub enum StateError {
     TooManyKeys,
     /// The shared keys and values would have this many bytes, more than [`SHARED_BYTES_MAX`].
     #[error(
-        "the shared values would take {0} bytes, and the limit is {SHARED_BYTES_MAX}: delete or shorten values"
+        "the key-value store would take {0} bytes, and the limit is {SHARED_BYTES_MAX}: delete or shorten values"
     )]
     TooManyBytes(usize),
     /// The state of this node would exceed [`MEMBER_STATE_KEYS_MAX`] or [`MEMBER_STATE_BYTES_MAX`].
@@ -75,7 +75,7 @@ pub enum StateError {
     )]
     TooManyDeletions,
     /// The node is ending, and no member that stays has confirmed that it has the values of this node.
-    #[error("no member has taken over the shared values of this node, so its latest writes may be lost")]
+    #[error("no member has taken over the key-value store of this node, so its latest writes may be lost")]
     NotHandedOver,
     /// No live member has the values of another cluster.
     #[error("no live member has the values of another cluster")]

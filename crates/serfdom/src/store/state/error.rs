@@ -78,7 +78,7 @@ pub enum DataDirError {
     },
 }
 
-const MOVE_AWAY: &str = "move the file away so that the node fetches the shared values from its peers";
+const MOVE_AWAY: &str = "move the file away so that the node fetches the key-value store from its peers";
 
 impl DataDirError {
     /// The function that adds a path to an error, for `map_err`.

@@ -133,7 +133,7 @@ fn endless_entries_stop_at_four_times_the_quota() {
     let (refusals, others): (Vec<_>, Vec<_>) =
         log(sim, 0, Duration::ZERO).into_iter().partition(|line| line.contains("refused"));
     assert_eq!(refusals.len(), 10, "the rate limit of the log");
-    assert!(matches!(&others[..], [line] if line.starts_with("the shared values take")), "{others:?}");
+    assert!(matches!(&others[..], [line] if line.starts_with("the key-value store uses")), "{others:?}");
 
     put(sim, 0, "k", "honest");
     write(sim, 0, Write::delete_prefix("flood/")).unwrap();

@@ -133,7 +133,7 @@ impl Clocks {
             let offset = Offset(correction.saturating_neg());
             let text = format_args!(
                 "the clock of this node is {offset} those of most peers: it uses the peers' time when it \
-                 writes shared values"
+                 writes to the key-value store"
             );
             cx.notice(Severity::Warn, Topic::Config, text);
         }

@@ -96,7 +96,7 @@ impl Removal {
             let place = if is_saved { "its data directory" } else { "its history, until it stops" };
             let names = names.join("', '");
             let text = format_args!(
-                "this node has dropped {count} shared values, such as '{names}': {reason}. They are kept in {place}"
+                "this node has dropped {count} values, such as '{names}': {reason}. They are kept in {place}"
             );
             cx.log(Severity::Warn, text);
         }
@@ -302,7 +302,7 @@ impl Values {
     pub(crate) fn move_to_cluster(&mut self, cx: &mut Context, cluster: u64, former_floor: u64) -> Removal {
         let is_merge = self.is_merge(former_floor);
         let former = self.kinship.lineage().cluster;
-        let verb = if is_merge { "merges its shared values into" } else { "takes the shared values of" };
+        let verb = if is_merge { "merges its key-value store into" } else { "takes the key-value store of" };
         cx.log(
             Severity::Info,
             format_args!("this node {verb} the cluster {cluster:016x}, and leaves {former:016x}"),

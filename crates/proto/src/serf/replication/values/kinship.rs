@@ -246,9 +246,9 @@ impl Kinship {
     fn log_foreign(&self, cx: &mut Context, name: &Name, theirs: u64) {
         let (name, own) = (LoggedName(name.as_bytes()), self.lineage.cluster);
         let text = format_args!(
-            "'{name}' has the shared values of the cluster {theirs:016x}, but this node belongs to \
-             {own:016x}, so they do not exchange any: run `serf kv discard` on the side that should give \
-             up its values, or `serf kv merge` to keep both"
+            "'{name}' has the key-value store of the cluster {theirs:016x}, but this node belongs to \
+             {own:016x}, so they do not exchange any values: run `serf kv discard` on the side that should \
+             give up its values, or `serf kv merge` to keep both"
         );
         cx.notice(Severity::Warn, Topic::Conflict, text);
     }

@@ -33,7 +33,8 @@ impl Values {
 
         if has_many_values {
             let text = format_args!(
-                "the shared values take {} of {SHARED_KEYS_MAX} keys and {} of {SHARED_BYTES_MAX} bytes: delete some",
+                "the key-value store uses {} of {SHARED_KEYS_MAX} keys and {} of {SHARED_BYTES_MAX} bytes: \
+                 delete some keys",
                 usage.keys, usage.bytes
             );
             cx.log(Severity::Warn, text);

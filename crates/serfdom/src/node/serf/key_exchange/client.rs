@@ -109,7 +109,7 @@ impl Client {
         let fetched = async { self.ask(peer, wants_callback).await?.take(&self.local, accepts).await };
         let Err(error) = Box::pin(fetched).await else { return Ok(()) };
 
-        let text = format!("fetched no gossip key: {error} peer={}", peer.addr);
+        let text = format!("fetched no encryption key: {error} peer={}", peer.addr);
         match error {
             FetchError::Paused | FetchError::Kept(Objection::Older) => {
                 self.local.log(log::Level::Debug, format_args!("{text}"));

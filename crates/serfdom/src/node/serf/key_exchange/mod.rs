@@ -117,7 +117,7 @@ impl KeyExchange {
                 Ok(()) => accepts = Accepts::Proven,
                 // Neither `serf join` nor an agent whose start fails shows the log.
                 Err(reason @ (FetchError::Refused(_) | FetchError::Session(SessionError::Foreign))) => {
-                    *error = ExchangeError::Io(format!("{error}; fetched no gossip key: {reason}"));
+                    *error = ExchangeError::Io(format!("{error}; fetched no encryption key: {reason}"));
                 }
                 Err(_) => {}
             }

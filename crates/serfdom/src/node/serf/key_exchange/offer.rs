@@ -101,7 +101,7 @@ impl Offer {
             let Invitation { id, names, .. } = self.server;
             local.log(
                 log::Level::Info,
-                format_args!("fetched the current gossip key: from={names} invitation={id:016x}"),
+                format_args!("fetched the current encryption key: from={names} invitation={id:016x}"),
             );
         }
         Ok(())
@@ -164,7 +164,7 @@ async fn install(local: &Local, old: &[Key], key: Key) -> io::Result<()> {
     if local.path.is_some()
         && let Err(error) = store_keys(&local.requests, vec![key.clone()]).await
     {
-        local.log(log::Level::Warn, format_args!("{error}; the next start fetches the gossip key again"));
+        local.log(log::Level::Warn, format_args!("{error}; the next start fetches the encryption key again"));
     }
     use_keys(&local.requests, old, &[key]).await
 }

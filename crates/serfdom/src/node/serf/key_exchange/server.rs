@@ -70,7 +70,7 @@ impl Server {
 
         // Boxed, so that gossip streams do not pay for the state of TLS.
         if let Err(error) = Box::pin(self.serve(stream, &from)).await {
-            self.local.warn(&self.warnings, format_args!("refused the gossip key: {error} from={from}"));
+            self.local.warn(&self.warnings, format_args!("refused the encryption key: {error} from={from}"));
         }
         Ok(Connection::new(tokio::io::empty()))
     }
@@ -102,7 +102,7 @@ impl Server {
                 session.send(&offer).await?;
                 self.local.log(
                     log::Level::Debug,
-                    format_args!("sent the gossip key: invitation={id:016x} to={from}"),
+                    format_args!("sent the encryption key: invitation={id:016x} to={from}"),
                 );
                 drop(slot);
             }
@@ -112,7 +112,9 @@ impl Server {
                 if matches!(refusal, Refusal::Revoked | Refusal::Excluded | Refusal::OtherLabel) {
                     self.local.warn(
                         &self.warnings,
-                        format_args!("refused the gossip key: {refusal} invitation={id:016x} from={from}"),
+                        format_args!(
+                            "refused the encryption key: {refusal} invitation={id:016x} from={from}"
+                        ),
                     );
                 }
                 session.send(&Reply::Refusal(refusal).encode()).await?;
