@@ -57,8 +57,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // A node of another cluster, and a node whose certificate carries another name than expected. Both are
     // rejected.
     let stranger = start("stranger", &Authority::new()?).await?;
-    for (node, address) in [(&stranger, one.local_addr().to_string()), (&one, format!("three/{}", two.local_addr()))] {
-        let Err(serfdom::Error::NotJoined(failures)) = node.join([address]).await else { return Err("it was let in".into()) };
+    for (node, address) in
+        [(&stranger, one.local_addr().to_string()), (&one, format!("three/{}", two.local_addr()))]
+    {
+        let Err(serfdom::Error::NotJoined(failures)) = node.join([address]).await else {
+            return Err("it was let in".into());
+        };
         if let [serfdom::JoinFailure::Contact { reason, .. }] = &failures.0[..] {
             println!("{} is rejected: {reason}", node.name());
         }
