@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::pending;
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::sync::OnceLock;
@@ -14,7 +14,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::{sleep, timeout};
 
 use crate::platform::process::{
-    OwnedPipe, ProcessTree, SHELL, direct, shell, shell_with_lifeline, signal_description, with_arguments,
+    OwnedPipe, ProcessTree, SHELL, direct, shell, signal_description, with_arguments,
 };
 use crate::platform::reaper::Reservation;
 use crate::task::{self, unblock};
@@ -77,14 +77,9 @@ pub async fn run_with(
     variables: &[(&str, String)],
     limit: Duration,
 ) -> Result<(), (CommandError, String)> {
-    let (lifeline, mut own_end) = io::pipe().map_err(|error| (error.into(), String::new()))?;
-    let mut command = shell_with_lifeline(script, lifeline);
+    let mut command = shell(script);
     command.envs(variables.iter().cloned());
-    let result = run_to_end(command, SHELL, limit).await;
-
-    // This spares the daemons that the script has started. It fails if the watcher has been killed.
-    let _ = own_end.write_all(b"\n");
-    result
+    run_to_end(command, SHELL, limit, true).await
 }
 
 /// Like [`run`], for a program and its arguments. No shell interprets them.
@@ -167,19 +162,26 @@ impl CommandError {
     }
 }
 
-async fn run_command(mut command: Command, name: &str, limit: Duration) -> Result<(), CommandError> {
-    command.stdin(Stdio::null());
-    run_to_end(command, name, limit).await.map_err(|(cause, output)| match cause {
+async fn run_command(command: Command, name: &str, limit: Duration) -> Result<(), CommandError> {
+    run_to_end(command, name, limit, false).await.map_err(|(cause, output)| match cause {
         CommandError::Exit(_) => with_output(cause, &output),
         _ => cause,
     })
 }
 
-async fn run_to_end(command: Command, name: &str, limit: Duration) -> Result<(), (CommandError, String)> {
+async fn run_to_end(
+    command: Command,
+    name: &str,
+    limit: Duration,
+    is_watched: bool,
+) -> Result<(), (CommandError, String)> {
     let tree = ProcessTree::default();
-    let (leader, mut output, _reservation) = spawn_command(command, |command| tree.prepare(command))
+    let setup = |command: &mut Command| tree.prepare(command.stdin(Stdio::null()));
+    let (leader, mut output, _reservation) = spawn_command(command, setup)
         .map_err(|source| (CommandError::Start { name: name.to_owned(), source }, String::new()))?;
     let mut group = KillOnDrop::new(tree, leader);
+    let watcher = if is_watched { group.tree.start_watcher() } else { Ok(None) };
+    let _watcher = watcher.map_err(|error| (error.into(), String::new()))?;
 
     let status = tokio::select! {
         status = group.leader.wait() => status.map_err(|error| (error.into(), String::new()))?,

@@ -390,7 +390,8 @@ def is_running(pid):
 
 
 def test_script_ends_with_a_killed_agent_but_the_daemon_of_a_finished_script_does_not(cluster, fleet):
-    fleet.deploy["run"] = 'sleep 600 & echo $! > "daemon-$SERF_DEPLOY_VERSION"' + fleet.deploy["run"]
+    # `timeout` leaves the process group.
+    fleet.deploy["run"] = 'trap "" TERM; kill 0; timeout 600 sleep 600 & echo $! > "daemon-$SERF_DEPLOY_VERSION"' + fleet.deploy["run"]
     n1, n2 = fleet.create(2)
     arrange("hold", n1, "v2")
     deploy = launch(n2, "deploy -health-timeout=1s web v2")
@@ -400,12 +401,6 @@ def test_script_ends_with_a_killed_agent_but_the_daemon_of_a_finished_script_doe
     until("the end of the script", lambda: [is_running(int(n1.read(name))) for name in ("script.pid", "daemon-v2")], [False, False])
     finish(deploy, 1)
     assert is_running(int(n1.read("daemon-v1")))
-
-
-def test_script_can_wait_for_its_own_jobs_and_has_no_input(fleet):
-    fleet.deploy |= {"run": "true & wait; cat" + fleet.deploy["run"], "timeout": "20s"}
-    [n1] = fleet.create(1)
-    assert n1.read("installed") == "v1"
 
 
 @pytest.mark.upgrades

@@ -171,7 +171,7 @@ impl Core {
         }
 
         if self.local().runs_deploy_command() {
-            let message = "a restart would interrupt a deploy on this machine; try again when `serf services` shows it has ended";
+            let message = "a restart would interrupt a deploy on this machine; try again when it has ended. A failed one may be running again";
             return Err(MaintenanceError::new(ErrorKind::Rejected, message));
         }
         self.restarts().request(by).await.map_err(|error| match error {

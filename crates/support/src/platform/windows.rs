@@ -56,13 +56,6 @@ pub mod process {
         command
     }
 
-    /// `cmd` can't watch a pipe, so the script outlives an agent that is killed.
-    pub fn shell_with_lifeline(script: &str, _: io::PipeReader) -> Command {
-        let mut command = shell(script);
-        command.stdin(std::process::Stdio::null());
-        command
-    }
-
     pub fn shell(script: &str) -> Command {
         let mut command = Command::new(SHELL);
         // `cmd` does not understand escaped quotes. With /S it removes the outer quotes and keeps all others.
@@ -93,6 +86,11 @@ pub mod process {
             // The assignment fails if the leader has already exited.
             let assign = |job: Job| job.assign_process(leader.raw_handle()? as isize).ok().map(|()| job);
             self.0 = Job::create().ok().and_then(assign);
+        }
+
+        /// Windows has none, so a script outlives an agent that is killed.
+        pub fn start_watcher(&self) -> io::Result<Option<Child>> {
+            Ok(None)
         }
 
         /// Windows has no request to end that a script could handle.

@@ -33,17 +33,6 @@ pub fn shell(script: &str) -> Command {
     with_script(SHELL, &limit.unwrap_or_default(), script)
 }
 
-/// Like [`shell`], but the script's process group is killed if the pipe closes before a line has come through it.
-///
-/// The system closes the pipe when its writer dies, so this even works after `kill -9`.
-pub(crate) fn shell_with_lifeline(script: &str, lifeline: io::PipeReader) -> Command {
-    // The watcher is a grandchild, so that a `wait` in the script doesn't wait for it.
-    let watcher = "({ read -r _ || kill -s KILL 0; } <&9 >/dev/null 2>&1 &) 9<&0; exec </dev/null; ";
-    let mut command = shell(&format!("{watcher}{script}"));
-    command.stdin(lifeline);
-    command
-}
-
 /// Creates the command for a program with its arguments. `sh -c SCRIPT` gets its script in the way of [`shell`].
 pub fn with_arguments(program: &str, arguments: &[String]) -> Command {
     let is_shell = matches!(program.rsplit('/').next(), Some("sh" | "ash" | "bash" | "dash"));

@@ -4,8 +4,9 @@
 //! all processes in `/proc`, so there the tree also follows parents. A process whose parent has exited is recognized by
 //! a variable that it has inherited. Other systems only have the group.
 
-use std::fs;
 use std::hash::{BuildHasher, RandomState};
+use std::process::Stdio;
+use std::{fs, io};
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serfdom_proto::vec_map::VecSet;
@@ -13,6 +14,9 @@ use tokio::process::{Child, Command};
 
 /// Its value differs for each run of a command.
 const RUN_VARIABLE: &str = "SERFDOM_RUN";
+/// Waits for the end of its input. Then it kills the group `$1`, and each process that has `$2` in its environment.
+const WATCHER: &str = r#"read -r _; kill -s KILL -- "-$1"
+for file in $(grep -ls "$2" /proc/[0-9]*/environ); do id=${file#/proc/}; kill -s KILL "${id%/*}"; done"#;
 
 /// All processes of a command.
 pub struct ProcessTree {
@@ -47,6 +51,15 @@ impl ProcessTree {
     /// Takes the process of the prepared command. The first signal must precede the reading of its exit status.
     pub fn attach(&mut self, leader: &Child) {
         self.leader = leader.id().map(u32::cast_signed);
+    }
+
+    /// Starts a process that kills the tree if this one dies, even of `kill -9`. Drop the result to end it.
+    pub fn start_watcher(&self) -> io::Result<Option<Child>> {
+        let Some(leader) = self.leader else { return Ok(None) };
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", WATCHER, "sh", &leader.to_string(), &format!("{RUN_VARIABLE}={}", self.run)]);
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        command.process_group(0).kill_on_drop(true).spawn().map(Some)
     }
 
     /// Asks all processes to end. It blocks while it lists the processes of the machine.
