@@ -23,8 +23,8 @@ pub(crate) const NAME_SERVER: &str = "ns";
 pub(crate) const LOCAL: &str = "local";
 /// The domain of Consul's names.
 const CONSUL: &str = "consul";
-/// The members of one step. A step then takes about a millisecond.
-const STEP: usize = 64;
+/// The members of one step. With 20 services each, it takes about a millisecond.
+const STEP: usize = 16;
 
 pub(crate) struct Zone {
     pub(crate) catalog: Arc<Catalog>,

@@ -60,8 +60,8 @@ use self::tokens::TokenRequests;
 use self::writer::Writer;
 use crate::model::trust::announced_state;
 
-/// The number of member states that are compared before other tasks run. That takes about a millisecond.
-const STEP: usize = 64;
+/// The number of member states that are compared before other tasks run. With 20 services each, that takes about 3 ms.
+const STEP: usize = 16;
 /// A reason that arrives this much later than the tag of its drain is a new reason.
 const REASON_DELAY_MAX: Duration = Duration::from_secs(10);
 /// How long a service of the last run may be missing before it counts as deregistered. A node that has caught up can
