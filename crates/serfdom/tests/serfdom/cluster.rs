@@ -285,7 +285,7 @@ fn join_times_out_and_can_be_cancelled() {
         quick.gossip.stream_timeout = Duration::from_millis(100);
         let (quick, _) = Serf::start(quick).await.unwrap();
         let error = within(quick.join([&silent.0])).await.unwrap_err();
-        assert!(error.to_string().ends_with(": i/o timeout\n\n"), "{error}");
+        assert!(with_causes(&error).ends_with(": i/o timeout"), "{error}");
 
         let mut patient = config("patient", "127.0.0.3:0");
         patient.gossip.stream_timeout = Duration::from_secs(3600);

@@ -174,7 +174,7 @@ fn broken_connection_fails_join_with_its_error() {
         let (b, _) = Serf::start(config("b")).await.unwrap();
         for _ in 0..3 {
             let error = within(b.join([addr(&a)])).await.unwrap_err();
-            assert!(error.to_string().contains("the network is on fire"), "{error}");
+            assert!(serfdom::text::with_causes(&error).contains("the network is on fire"), "{error}");
         }
         assert_eq!(a.members().len(), 1);
     });

@@ -150,7 +150,7 @@ fn member_with_unconvertible_name_is_rejected_on_both_sides() {
         let stranger = plain("web-1", "127.0.0.2:0").await;
         let error = within(stranger.join([typed.local_addr().to_string()])).await.unwrap_err();
         let reason = "member 'web-1' has an invalid name: invalid digit found in string";
-        let said = error.to_string();
+        let said = serfdom::text::with_causes(&error);
         assert!(said.contains(&format!("remote error: merge refused: {reason}")), "{said}");
         assert_eq!((stranger.members().len(), typed.members().len()), (1, 1));
         let stats = typed.stats();
@@ -158,7 +158,10 @@ fn member_with_unconvertible_name_is_rejected_on_both_sides() {
 
         let error = within(typed.join([stranger.local_addr().to_string()])).await.unwrap_err();
         let Error::NotJoined(failures) = error else { panic!("{error}") };
-        assert!(failures.to_string().contains(&format!("merge refused: {reason}")), "{failures}");
+        assert!(
+            serfdom::text::with_causes(&failures).contains(&format!("merge refused: {reason}")),
+            "{failures}"
+        );
         assert_eq!(typed.members().len(), 1);
     });
 }

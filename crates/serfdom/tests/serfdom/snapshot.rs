@@ -141,7 +141,7 @@ fn invalid_snapshot_path_is_reported_like_hashicorp_serf() {
             let wrong = Config { snapshot_path: file, ..config("a", "127.0.74.1:0") };
             let error = Serf::start(wrong).await.unwrap_err();
             assert_eq!(
-                error.to_string(),
+                serfdom::text::with_causes(&error),
                 format!("Failed to setup snapshot: failed to open snapshot: {reason}")
             );
             let StartError::Snapshot(error) = error else { panic!("{error:?}") };

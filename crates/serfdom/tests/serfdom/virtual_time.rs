@@ -87,7 +87,7 @@ async fn join_across_a_cut_times_out() {
     network.isolate(address(2));
 
     let error = within(a.join([address(2).to_string()])).await.unwrap_err();
-    assert!(error.to_string().contains("dial tcp 10.0.0.2:7946: i/o timeout"), "{error}");
+    assert!(serfdom::text::with_causes(&error).contains("dial tcp 10.0.0.2:7946: i/o timeout"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

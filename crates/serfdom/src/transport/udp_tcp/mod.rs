@@ -147,7 +147,7 @@ mod tests {
         let sockets = open("127.0.1.8:0").unwrap();
         let local = sockets.local;
 
-        let error = open(&local.to_string()).unwrap_err().to_string();
+        let error = crate::text::with_causes(&open(&local.to_string()).unwrap_err());
         let port = local.port();
         assert_eq!(
             error,

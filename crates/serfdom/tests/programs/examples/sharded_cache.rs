@@ -90,6 +90,8 @@ async fn only_the_keys_of_a_failed_node_move_and_no_former_owner_keeps_them() {
         assert_values(cache, &moved, "").await;
     }
 
+    // The returning node had taken the others for failed too, so they have dropped their entries.
+    write(&one, &kept, "old").await;
     write(&one, &moved, "newest").await;
     // This withdraws its service, so the keys return to the nodes that had the value `new`.
     drop(three);

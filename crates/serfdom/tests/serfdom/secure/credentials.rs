@@ -67,7 +67,7 @@ fn unreadable_file_is_named_in_the_error() {
         (("a.pem", "a.key", "empty"), "empty", "expected a certificate"),
         (("a.pem", "a.key", "a.pem"), "a.pem", "not signed by the certificate authority"),
     ] {
-        let error = load(certificate, key, authority).unwrap_err().to_string();
+        let error = serfdom::text::with_causes(&load(certificate, key, authority).unwrap_err());
         assert!(error.contains(&path(culprit).display().to_string()) && error.contains(words), "{error}");
     }
 }
@@ -83,8 +83,8 @@ fn revocation_list_that_cannot_be_used_is_refused() {
     for (list, words) in
         [("", "expected a revocation list"), ("-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n", "")]
     {
-        let error = own.clone().with_revocations(list).unwrap_err().to_string();
-        assert!(error.starts_with("the revocation list: ") && error.contains(words), "{error}");
+        let error = serfdom::text::with_causes(&own.clone().with_revocations(list).unwrap_err());
+        assert!(error.starts_with("cannot use the revocation list: ") && error.contains(words), "{error}");
     }
 }
 

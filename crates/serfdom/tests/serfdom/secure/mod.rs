@@ -202,7 +202,7 @@ async fn a_failure_half_way_is_named_and_survived(transport: impl Fn(&str) -> Ar
 fn failure_text(result: Result<serfdom::Joined, Error>) -> String {
     let Err(Error::NotJoined(failures)) = result else { panic!("{result:?}") };
     let [failure] = &failures.0[..] else { panic!("{failures}") };
-    failure.to_string()
+    serfdom::text::with_causes(failure)
 }
 
 /// Checks that another node can still join and leave.

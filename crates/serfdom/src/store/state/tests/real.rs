@@ -64,7 +64,7 @@ fn unusable_path_is_named() {
     let error = DataDir::open(&file, Options::default()).err().unwrap();
 
     assert_eq!(
-        error.to_string(),
+        crate::text::with_causes(&error),
         format!("cannot use {} for the node's data: not a directory", file.display())
     );
     assert!(matches!(DataDir::open(Path::new(""), Options::default()), Err(DataDirError::Io { .. })));
