@@ -374,7 +374,7 @@ def test_failed_instance_that_starts_without_its_deploy_command_stays_out_until_
 
     del n1.settings["services"][0]["deploy"]
     start_again()
-    until("the drain", lambda: "'deploy' was removed" in n2.http("GET", "/v1/services/web").body)
+    until("the drain", lambda: "'deploy' was removed" in n2.command("history -service=web"))
     expect_to_stay(n2, in_rotation, {n2.name: "v1"})
 
     n1.command("drain -service=web off")

@@ -199,7 +199,9 @@ def test_outdated_member_that_stops_waiting_undoes_nothing(cluster, verb):
         follow(outdated, text, verb, NAME=absent)
     expect_end([outdated], "values-unconfirmed")
 
+    # It has no problem left whose end would show that it has heard of the revocation.
     cluster.start([n1, n2])
+    expect([outdated], keyring, keyring(n1))
     expect_safe(cluster, "values-unconfirmed", added=["new=2"])
 
 
