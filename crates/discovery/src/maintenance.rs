@@ -6,6 +6,7 @@ use serfdom_proto::text::logged_name;
 
 use crate::check::service::public_reason;
 use crate::local::error::RegistryError;
+use crate::local::state::Local;
 use crate::service::announcement::DRAIN_REASON_MAX;
 
 pub const DRAIN: &str = "maintenance-drain";
@@ -83,6 +84,22 @@ pub struct MemberWeight {
     pub service: String,
     /// `None` for the weight of its definition.
     pub weight: Option<u16>,
+}
+
+impl MemberDrain {
+    /// The reason to store. A drain without a text keeps the current reason. `sender` is another member.
+    pub fn reason_on(&self, local: &Local, sender: Option<&str>) -> String {
+        let current = match &self.service {
+            Some(id) => local.services().drain_reason(id).to_owned(),
+            // A reload can end a drain, and leave its reason.
+            None if local.is_drained() => local.announcement().drain_reason,
+            None => String::new(),
+        };
+        if self.reason.trim().is_empty() && !current.is_empty() {
+            return current;
+        }
+        sender.map_or_else(|| self.reason.clone(), |sender| with_sender(&self.reason, sender))
+    }
 }
 
 pub fn validate_reason(reason: &str) -> Result<(), MaintenanceError> {

@@ -45,7 +45,6 @@ use crate::definition::admission::{
     AdmissionError, CheckIds, all_passing, allow_services, check_node, check_size,
 };
 use crate::definition::{Definition, Formats, NODE_ID};
-use crate::maintenance::{MemberDrain, with_sender};
 use crate::service::announcement::{Announcement, Records, node_records, service_record};
 use crate::service::placement::{Layout, PartChange, place_first};
 use crate::service::{CheckResult, Service};
@@ -238,20 +237,6 @@ impl Local {
 
     pub fn is_drained(&self) -> bool {
         self.tags.is_drained()
-    }
-
-    /// The reason to store for a drain. One without a text keeps the current reason. `sender` is another member.
-    pub fn reason_for(&self, drain: &MemberDrain, sender: Option<&str>) -> String {
-        let current = match &drain.service {
-            Some(id) => self.services.drain_reason(id),
-            // A reload can end a drain, and leave its reason.
-            None if self.is_drained() => &self.drain_reason,
-            None => "",
-        };
-        if drain.reason.trim().is_empty() && !current.is_empty() {
-            return current.to_owned();
-        }
-        sender.map_or_else(|| drain.reason.clone(), |sender| with_sender(&drain.reason, sender))
     }
 
     pub fn services(&self) -> &Services {

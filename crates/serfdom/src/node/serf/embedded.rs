@@ -73,7 +73,7 @@ impl Host for Embedded {
 
     async fn drain(&self, drain: &MemberDrain, sender: &str) -> Maintained<Option<String>> {
         let (serf, registry) = (&self.serf, self.serf.services().registry().clone());
-        let reason = registry.read(|local| local.reason_for(drain, Some(sender)));
+        let reason = registry.read(|local| drain.reason_on(local, Some(sender)));
 
         if let Some(id) = &drain.service {
             let changed = registry.change(|local, now| local.set_drain(id, drain.drained, &reason, now));

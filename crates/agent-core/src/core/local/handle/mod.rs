@@ -263,9 +263,9 @@ impl LocalNode {
         )))
     }
 
-    /// See [`Local::reason_for`].
+    /// See [`MemberDrain::reason_on`].
     pub(crate) fn reason_for(&self, drain: &MemberDrain, sender: Option<&str>) -> String {
-        self.shared.read(|local| local.reason_for(drain, sender))
+        self.shared.read(|local| drain.reason_on(local, sender))
     }
 
     /// Overrides the weight of one service, or with `None` restores it. Returns a warning if a restart undoes that.
