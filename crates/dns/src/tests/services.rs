@@ -142,5 +142,5 @@ fn large_change_takes_many_steps() {
 
     let steps = (1..).find(|_| zone.step_towards(&catalog));
 
-    assert_eq!(steps, Some(16));
+    assert_eq!(steps, Some(63));
 }

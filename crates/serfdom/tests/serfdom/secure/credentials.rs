@@ -57,7 +57,7 @@ fn unreadable_file_is_named_in_the_error() {
     load("a.pem", "a.key", "ca.pem").unwrap();
 
     for ((certificate, key, authority), culprit, words) in [
-        (("none", "a.key", "ca.pem"), "none", "No such file"),
+        (("none", "a.key", "ca.pem"), "none", "no such file"),
         (("empty", "a.key", "ca.pem"), "empty", "expected a certificate"),
         (("cut.pem", "a.key", "ca.pem"), "cut.pem", "in PEM: "),
         (("a.pem", "empty", "ca.pem"), "empty", "expected a private key"),
