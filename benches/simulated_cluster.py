@@ -79,8 +79,8 @@ class SimulatedCluster:
     def push_pull(self) -> None:
         """Exchanges the full state with the agent, as each member does every few minutes."""
         with socket.create_connection(self.agent) as stream:
+            # Real peers keep their end open. The agent takes a closed one as a sign that the peer may have given up.
             stream.sendall(self.full_state)
-            stream.shutdown(socket.SHUT_WR)
             if not gossip.recv_all(stream, 60):
                 raise SystemExit("the agent has not answered a push/pull")
 
