@@ -87,8 +87,8 @@
 //! With `env_logger` or `tracing-subscriber`, `RUST_LOG=info,memberlist=warn,serf=warn,agent=warn` leaves only the warnings
 //! and errors of all three. Lines of the protocol and of joins have the local node's name as the key-value pair `node`.
 //!
-//! An error leaves its cause to [`source`](std::error::Error::source), so print the whole chain, for example with `{:#}`
-//! of `anyhow`.
+//! An error's message doesn't repeat its [`source`](std::error::Error::source), so print the whole chain to see the
+//! cause, for example with `{:#}` of `anyhow`.
 // docs.rs then shows a badge on each item that needs a feature.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // This page also links to items of optional features.

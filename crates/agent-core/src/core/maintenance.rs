@@ -171,7 +171,7 @@ impl Core {
         }
 
         if self.local().runs_deploy_command() {
-            let message = "a restart would interrupt a deploy on this machine; try again when it has ended. A failed one may be running again";
+            let message = "a restart would interrupt a deploy on this machine, or the retry of a failed one; try again when it has ended";
             return Err(MaintenanceError::new(ErrorKind::Rejected, message));
         }
         self.restarts().request(by).await.map_err(|error| match error {

@@ -1,4 +1,4 @@
-//! What the calls of clients and those of other agents have in common: a name, a body in JSON, and a result in JSON.
+//! The form of a client's call: a name, a body in JSON, and a result in JSON.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

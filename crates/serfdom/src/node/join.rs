@@ -194,7 +194,11 @@ mod tests {
         targets.retain(odd);
         assert_eq!(targets.peers().len(), 1);
         let error = targets.finish(vec![], vec![refused(1)]).unwrap_err();
-        assert_eq!(with_causes(&error.0[1]), "failed to resolve 127.0.0.1:2: address 127.0.0.1:2: even");
+        assert_eq!(
+            with_causes(&error),
+            "no node could be joined (also: failed to resolve 127.0.0.1:2: address 127.0.0.1:2: even): \
+             failed to join 127.0.0.1:1: refused"
+        );
     }
 
     #[tokio::test]

@@ -53,39 +53,31 @@ impl Settings {
         if trailing_text.is_some() {
             self.warn(source, "text after the configuration object is ignored");
         }
-        self.entries(prefix, entries)?;
+        self.entries(prefix, "", entries)?;
         Ok(self)
     }
 
-    fn entries(&mut self, prefix: &str, entries: Vec<Entry<'_>>) -> Result<(), SettingsError> {
+    /// `parent` is empty, or `gossip.`.
+    fn entries(&mut self, prefix: &str, parent: &str, entries: Vec<Entry<'_>>) -> Result<(), SettingsError> {
         for Entry { key, member, meaning, .. } in entries.into_iter().filter(|entry| !entry.is_repeated) {
+            let key = format!("{parent}{key}");
             let place = format!("{prefix}{key}");
             let failed = |reason: &dyn Display| SettingsError::new(&place, reason);
             let value: Value = serde_json::from_str(member.value.get()).map_err(|error| failed(&error))?;
 
-            let row = match meaning {
-                Meaning::Row(row) => Some(row),
-                Meaning::Object("gossip", inner) => {
-                    self.entries(
-                        &format!("{prefix}gossip."),
-                        inner.map_err(|_| failed(&"must be an object"))?,
-                    )?;
-                    continue;
-                }
-                Meaning::Object(..) if is_empty(&value) => continue,
-                Meaning::Object(..) => {
-                    self.ignore(&place, AGENT_ONLY);
-                    continue;
-                }
-                Meaning::Removed(warning) => {
-                    self.warn(&place, warning);
-                    continue;
-                }
+            match meaning {
+                Meaning::Row(row) => self.member(row, &place, value).map_err(|error| failed(&error))?,
+                Meaning::Object("gossip", Ok(inner)) => self.entries(prefix, "gossip.", inner)?,
+                Meaning::Object("gossip", Err(_)) => return Err(failed(&"must be an object")),
+                Meaning::Object(..) if is_empty(&value) => {}
+                Meaning::Object(..) => self.ignore(&place, AGENT_ONLY),
+                Meaning::Removed(warning) => self.warn(&place, warning),
                 // Unlike the agent, the library takes `gossip.KEY` outside of the object too.
-                Meaning::Unknown => table::find(&key).filter(|row| row.is_gossip() && !prefix.ends_with('.')),
-            };
-            row.map_or(Err(ValueError::UnknownKey), |row| self.member(row, &place, value))
-                .map_err(|it| failed(&it))?;
+                Meaning::Unknown => match table::find(&key).filter(|row| row.is_gossip()) {
+                    Some(row) => self.member(row, &place, value).map_err(|error| failed(&error))?,
+                    None => return Err(failed(&ValueError::UnknownKey)),
+                },
+            }
         }
         Ok(())
     }

@@ -322,6 +322,8 @@ fn errors_name_the_key_and_the_remedy() {
         ("[]", "settings: must be an object: {\"node_name\": ...}"),
         (r#"{"nope": 1}"#, "nope: unknown key; see Settings::keys"),
         (r#"{"gossip": {"nope": 1}}"#, "gossip.nope: unknown key; see Settings::keys"),
+        (r#"{"gossip": {"gossip.buddy": true}}"#, "gossip.gossip.buddy: unknown key; see Settings::keys"),
+        (r#"{"gossip.buddy": 1}"#, "gossip.buddy: must be a boolean, not a number"),
         (r#"{"gossip": 1}"#, "gossip: must be an object"),
         (r#"{"profile": "slow"}"#, "profile: must be one of lan, wan, local, fast, not \"slow\""),
         (

@@ -76,7 +76,7 @@ async fn node_learns_each_time_that_it_was_declared_failed() {
 
             until(|| status(&b, "n1") == Some(Status::Alive)).await;
             sleep(Duration::from_secs(5)).await;
-            assert_ne!(own_failures(&mut events), 0, "seed {seed}, {seconds} s");
+            assert_eq!(own_failures(&mut events), 1, "seed {seed}, {seconds} s");
         }
     }
 }

@@ -88,7 +88,7 @@ pub mod process {
             self.0 = Job::create().ok().and_then(assign);
         }
 
-        /// Windows has none, so a script outlives an agent that is killed.
+        /// There is no watcher on Windows, so a script outlives an agent that is killed.
         pub fn start_watcher(&self) -> io::Result<Option<Child>> {
             Ok(None)
         }

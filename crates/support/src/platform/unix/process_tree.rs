@@ -53,7 +53,7 @@ impl ProcessTree {
         self.leader = leader.id().map(u32::cast_signed);
     }
 
-    /// Starts a process that kills the tree if this one dies, even of `kill -9`. Drop the result to end it.
+    /// Starts a process that kills the tree when the agent dies, even of `kill -9`. Dropping the result spares the tree.
     pub fn start_watcher(&self) -> io::Result<Option<Child>> {
         let Some(leader) = self.leader else { return Ok(None) };
         let mut command = Command::new("/bin/sh");
