@@ -215,9 +215,11 @@ impl Layer {
         if self.cx.enforces_roles() {
             self.verified_events.ask_claimant(&mut self.cx, &existing.name, other);
         }
-        if let Some(query) =
-            self.conflict.report(&mut self.cx, self.members.table(), &existing.identity, other)
-        {
+        self.conflict.report(&mut self.cx, self.members.table(), &existing.identity, other);
+    }
+
+    pub(crate) fn begin_due_vote(&mut self) {
+        if let Some(query) = self.conflict.take_due_query(self.cx.name()) {
             let started = self.start_query(Requester::NameConflict, &query);
             self.conflict.begin_vote(&mut self.cx, started);
         }

@@ -2,6 +2,9 @@
 //! for their address under the name. It shuts down if more than half of all live members have another
 //! address.
 //!
+//! The query goes to each member directly. They list the name at another address, so to them this node is a stranger,
+//! and they don't answer a stranger's query that others have passed on.
+//!
 //! Half of the responses would not be enough, because the only one could come from an invented member. Each
 //! member has one vote, which counts only if it comes from the member's own address.
 //!
@@ -54,6 +57,8 @@ struct Defeat {
 enum Stage {
     #[default]
     Idle,
+    /// The conflict query starts after the current input, which may be a full state with further members.
+    Due,
     /// The conflict query is running.
     Voting(Votes),
     /// This node pings the winner of the vote.
@@ -76,14 +81,8 @@ impl NameConflict {
     }
 
     /// Logs that a node at the address `other` claims the name of a member. The gossip layer keeps the known
-    /// one. Returns the query to start if the name is that of this node, and no resolution is running.
-    pub(crate) fn report(
-        &mut self,
-        cx: &mut Context,
-        table: &Table,
-        existing: &Identity,
-        other: &Address,
-    ) -> Option<Query> {
+    /// one. If the name is that of this node, a vote becomes due, unless a resolution is running.
+    pub(crate) fn report(&mut self, cx: &mut Context, table: &Table, existing: &Identity, other: &Address) {
         self.disputes.record_claim(cx.now(), &existing.name, other);
         cx.stats.conflicts += 1;
         // The policy is called for other members too.
@@ -94,7 +93,7 @@ impl NameConflict {
             let addr = &existing.addr;
             let text = format_args!("Name conflict for '{name}' both {addr} and {other} are claiming");
             cx.notice(Severity::Warn, Topic::Conflict, text);
-            return None;
+            return;
         }
 
         let text = format_args!(
@@ -102,12 +101,18 @@ impl NameConflict {
              (Resolution enabled: {resolves})"
         );
         cx.notice(Severity::Error, Topic::Conflict, text);
-        if !resolves || !matches!(self.stage, Stage::Idle) || !cx.is_alive() {
-            return None;
+        if resolves && matches!(self.stage, Stage::Idle) && cx.is_alive() {
+            self.stage = Stage::Due;
         }
+    }
+
+    /// Returns the conflict query if a vote is due.
+    pub(crate) fn take_due_query(&mut self, me: &Name) -> Option<Query> {
+        let Stage::Due = self.stage else { return None };
+        self.stage = Stage::Idle;
 
         let query = Query::new([INTERNAL_PREFIX, QUERY_NAME].concat());
-        Some(query.with_payload(cx.name().as_bytes()).until_timeout())
+        Some(query.with_payload(me.as_bytes()).until_timeout())
     }
 
     /// Opens the vote if the conflict query has `started`.

@@ -850,6 +850,7 @@ impl Node {
 
         self.cx_mut().workload = self.gossip.workload();
         self.end_leave_if_complete();
+        self.layer.begin_due_vote();
         if let Some(winner) = self.layer.begin_winner_ping() {
             self.start_bare_ping(Task::PingWinner, winner);
         }

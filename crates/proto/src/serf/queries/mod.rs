@@ -139,7 +139,11 @@ impl Queries {
 
         let filters = filter::encode(query);
         let me = Peer { addr: cx.config().gossip.advertise.clone(), name: Some(cx.name().clone()) };
-        let wire = on_wire(query, id, timeout, &me, &filters);
+        let mut wire = on_wire(query, id, timeout, &me, &filters);
+        let is_direct = requester == Requester::NameConflict;
+        if is_direct {
+            wire.flags |= FLAG_NO_BROADCAST;
+        }
         let mut message = encode_query(cx, &wire)?;
 
         // A query that does not fit in a datagram reaches no other node.
@@ -153,7 +157,11 @@ impl Queries {
         if let Requester::Caller(command) = requester {
             cx.complete(command, Outcome::QueryStarted { ltime: id.ltime, timeout, present });
         }
-        cx.broadcast(QueueKind::OwnQuery, &message, None, Origin::UNKNOWN);
+        if is_direct {
+            send_to_each_member(cx, table, &message);
+        } else {
+            cx.broadcast(QueueKind::OwnQuery, &message, None, Origin::UNKNOWN);
+        }
 
         // This comes last, because the local node may be the only recipient and answer immediately.
         let from = Address::new(&wire.addr, wire.port);
@@ -379,6 +387,14 @@ fn on_wire<'a>(
         timeout: timeout.as_nanos().try_into().unwrap_or(i64::MAX),
         name: query.name.as_bytes(),
         payload: if query.payload.is_empty() { None } else { Some(Cow::Borrowed(&query.payload)) },
+    }
+}
+
+fn send_to_each_member(cx: &mut Context, table: &Table, message: &[u8]) {
+    for member in table.iter() {
+        if member.status().is_present() && !cx.is_me(member.name().as_bytes()) {
+            cx.send(member.to_peer(), message.to_vec());
+        }
     }
 }
 

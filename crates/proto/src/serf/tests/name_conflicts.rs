@@ -64,9 +64,11 @@ impl Bench {
 
     /// Delivers a claim to the name of the local node. Returns the conflict query, if the node sends one.
     pub(super) fn claimed(&mut self) -> Option<Vec<u8>> {
+        self.posts();
         self.claim("me");
-        let mut sent = self.broadcasts();
+        let mut sent: Vec<_> = self.posts().into_iter().map(|(_, message)| message).collect();
         sent.retain(|message| message[0] == MessageKind::Query as u8);
+        sent.dedup();
         assert!(sent.len() <= 1);
         sent.pop()
     }
@@ -82,7 +84,8 @@ impl Bench {
         let query = self.claimed().unwrap();
         let query = read_query(&query);
         assert_eq!((query.name, query.payload.as_deref()), (&b"_serf_conflict"[..], Some(&b"me"[..])));
-        assert!(query.filters == List::absent() && query.flags == 0 && query.relay_factor == 0);
+        assert!(query.filters == List::absent() && query.relay_factor == 0);
+        assert_eq!(query.flags, serf::FLAG_NO_BROADCAST);
         for (from, answer) in answers {
             self.datagram_from(host, &[&[8], &*answer_to(&query, from, 0, Some(answer))].concat());
         }
@@ -233,7 +236,7 @@ fn conflict_query_is_not_sent_if_disabled_or_unsupported() {
         let mut config = config();
         change(&mut config);
         let mut bench = Bench::with(config);
-        bench.broadcasts();
+        bench.alive("n0");
         assert_eq!(bench.claimed(), None);
         bench.wait(SECOND * 10);
         assert_eq!(bench.node.state(), NodeState::Alive);
@@ -302,7 +305,7 @@ fn conflict_policy_sees_all_conflicts_and_decides_about_own_name() {
         bench.alive("foo");
         assert_eq!(bench.claimed().is_some(), ours);
         bench.claim("foo");
-        assert_eq!(bench.broadcasts(), [[0; 0]; 0], "that is up to foo");
+        assert_eq!(bench.posts(), [], "that is up to foo");
         let reported = recorded.1.lock().unwrap().clone();
         assert_eq!(reported, [("me", default), ("foo", default)].map(|(n, d)| (n.into(), Status::Alive, d)));
         assert_eq!(bench.node.stats().conflicts, 2);

@@ -41,6 +41,20 @@ fn newcomer_with_name_in_use_shuts_down() {
     }
 }
 
+// Members answer a stranger's query only if they get it from the stranger itself, and gossip reaches few of them that way.
+#[test]
+fn newcomer_that_joins_one_seed_is_outvoted_by_all_members() {
+    for (seed, size) in [(6, 4), (7, 25)] {
+        let mut c = Cluster::joined(seed, size);
+        let impostor = c.add_with(quick(&c.name(size - 1).to_string(), 99));
+        let join = c.join_command(0, false);
+        c.order(impostor, join);
+
+        c.until("one ends", |c| c.node(impostor).state() == NodeState::Shutdown);
+        assert_eq!(lost(&c, impostor), Some((0, size - 1)));
+    }
+}
+
 #[test]
 fn single_member_outvotes_newcomer_with_name_in_use() {
     let (mut c, first, impostor) = with_impostor(5, 2);
