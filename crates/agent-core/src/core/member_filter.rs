@@ -87,7 +87,6 @@ pub(super) struct FilterMatcher {
 #[derive(Debug)]
 struct Compiled {
     expression: Vec<u8>,
-    /// Shared, because a clone of a pattern allocates its memory for matching again.
     pattern: Arc<Pattern>,
 }
 
@@ -119,9 +118,10 @@ impl FilterMatcher {
             turn = turn.pause_if_over().await?;
         }
 
+        let mut matchers: Vec<_> = tests.iter().map(Test::matcher).collect();
         let mut selected = Vec::new();
         'members: for (position, member) in members.iter().enumerate() {
-            for (condition, test) in conditions.iter().zip(&tests) {
+            for (condition, matches) in conditions.iter().zip(&mut matchers) {
                 let text = match &condition.property {
                     Property::Name => member.name.as_bytes(),
                     Property::Status => member.status.as_str().as_bytes(),
@@ -130,7 +130,7 @@ impl FilterMatcher {
                         tags::find(&member.meta, key).unwrap_or_default()
                     }
                 };
-                let is_met = test.matches(text);
+                let is_met = matches(text);
 
                 turn.unchecked += 1 + text.len();
                 if turn.unchecked >= BYTES_PER_CHECK {
@@ -152,11 +152,13 @@ enum Test<'a> {
     Pattern(Arc<Pattern>),
 }
 
+type Matcher<'a> = Box<dyn FnMut(&[u8]) -> bool + Send + 'a>;
+
 impl Test<'_> {
-    fn matches(&self, text: &[u8]) -> bool {
+    fn matcher(&self) -> Matcher<'_> {
         match self {
-            Self::Word(word) => *word == text,
-            Self::Pattern(pattern) => pattern.matches(text),
+            Self::Word(word) => Box::new(move |text| *word == text),
+            Self::Pattern(pattern) => Box::new(pattern.matcher()),
         }
     }
 }

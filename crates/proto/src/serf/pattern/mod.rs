@@ -159,10 +159,16 @@ impl Pattern {
 
     /// Whether the expression matches somewhere in the text.
     pub fn matches(&self, text: &[u8]) -> bool {
-        let cache = &mut self.regex.create_cache();
-        match &self.alphabet {
-            Some(alphabet) => self.regex.is_match(cache, &alphabet.encode(text)),
-            None => self.regex.is_match(cache, text),
+        self.matcher()(text)
+    }
+
+    /// Returns a function that does what [`Pattern::matches`] does. It allocates its memory only once, so it is
+    /// faster for many short texts.
+    pub fn matcher(&self) -> impl FnMut(&[u8]) -> bool + Send {
+        let mut cache = self.regex.create_cache();
+        move |text| match &self.alphabet {
+            Some(alphabet) => self.regex.is_match(&mut cache, &alphabet.encode(text)),
+            None => self.regex.is_match(&mut cache, text),
         }
     }
 }
@@ -404,6 +410,14 @@ mod tests {
             assert_eq!(is_match(expression, text), want, "{expression} in {text}");
         }
         assert_eq!(Pattern::new(r"(\pL{1,1000}-){1,1000}").unwrap_err(), PatternError::too_complex());
+    }
+
+    #[test]
+    fn matcher_keeps_nothing_of_earlier_texts() {
+        let pattern = Pattern::anchored("web-[0-9]+").unwrap();
+        let mut matches = pattern.matcher();
+        let results = ["web-1", "web-", "1", "", "web-22"].map(|text| matches(text.as_bytes()));
+        assert_eq!(results, [true, false, false, false, true]);
     }
 
     #[test]
