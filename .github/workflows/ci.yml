@@ -32,7 +32,8 @@ jobs:
         with: { fetch-depth: 0 }
       - uses: actions/cache@v4
         with:
-          key: ci-rust-1.95-${{ hashFiles('Cargo.toml', '**/Cargo.lock') }}
+          # No `**` here: the runner computes the key again at the end, and may not read all of target/.
+          key: ci-rust-1.95-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'examples/Cargo.lock', 'fuzz/Cargo.lock') }}
           restore-keys: ci-rust-1.95-
           path: |
             /usr/local/cargo/registry
@@ -45,16 +46,11 @@ jobs:
             target/wasi
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none, micromamba-binary-path: /usr/local/bin/micromamba }
-      - name: Install what .ci/install expects
-        run: |
-          apt-get update -q
-          apt-get install -y -q --no-install-recommends docker.io python3-venv
-          rustup component add clippy rustfmt
-          python3 -m venv /opt/python
-          echo /opt/python/bin >>"$GITHUB_PATH"
-          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Start Docker
         run: |
+          apt-get update -q
+          apt-get install -y -q --no-install-recommends docker.io
           dockerd --host "$DOCKER_HOST" >/var/log/dockerd.log 2>&1 &
           timeout 60 sh -c 'until docker info; do sleep 1; done'
       - run: .ci/run
