@@ -2,6 +2,8 @@
 # Runs the steps of .ci/run and .ci/release. A failed step doesn't stop the others, so one run shows all failures.
 # The output of each step stays in target/ci-logs.
 
+# A step that hangs would never let the summary appear, so all steps end this many seconds after the start of the script.
+: "${CI_TIME_LIMIT:?}"
 logs=target/ci-logs
 rm -rf "$logs"
 mkdir -p "$logs"
@@ -12,9 +14,11 @@ failed_steps=()
 # start NAME COMMAND...: runs a command in the background.
 start() {
     local name=$1 TIMEFORMAT='%0R %0U %0S'
+    local time_left=$((CI_TIME_LIMIT > SECONDS ? CI_TIME_LIMIT - SECONDS : 1))
+    local limited=(timeout --foreground --verbose --kill-after=30 "$time_left" "${@:2}")
     : >"$logs/$name.log"
     # The shell makes background jobs ignore SIGINT, which the tests send to their agents.
-    { time env --default-signal=INT,QUIT "${@:2}" >"$logs/$name.log" 2>&1; } 2>"$logs/$name.time" &
+    { time env --default-signal=INT,QUIT "${limited[@]}" >"$logs/$name.log" 2>&1; } 2>"$logs/$name.time" &
     step_process[$name]=$!
 }
 
@@ -49,6 +53,7 @@ summary() {
         printf '%-18s %5d s, with %5d s of CPU time\n' "$name" "$wall" $((user + system))
     done
 
+    if ((SECONDS >= CI_TIME_LIMIT)); then echo "== The time limit of ${CI_TIME_LIMIT}s has ended the last steps; set CI_TIME_LIMIT to raise it"; fi
     for name in "${failed_steps[@]}"; do
         echo "== FAILED: $name; see $logs/$name.log"
         # These are the lines in which pytest and cargo name a failed test.

@@ -9,9 +9,9 @@ STEPS = Path(__file__).resolve().parent.parent / "steps.sh"
 
 
 class Steps(unittest.TestCase):
-    def run_steps(self, script):
+    def run_steps(self, script, limit=60):
         self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        command = ["bash", "-c", f"set -euo pipefail; source {STEPS}; {script}; summary"]
+        command = ["bash", "-c", f"set -euo pipefail; CI_TIME_LIMIT={limit}; source {STEPS}; {script}; summary"]
         return subprocess.run(command, cwd=self.directory, capture_output=True, text=True, timeout=60, check=False)
 
     def test_each_step_shows_its_output_and_its_time(self):
@@ -29,6 +29,11 @@ class Steps(unittest.TestCase):
     def test_step_that_a_signal_ends_fails(self):
         result = self.run_steps("step interrupted sh -c 'echo last words; kill -INT $$'")
         self.assertTrue(result.stdout.endswith("interrupted.log\nlast words\n"), result.stdout)
+        self.assertEqual(result.returncode, 1)
+
+    def test_step_that_hangs_is_ended_and_named(self):
+        result = self.run_steps("step stuck sh -c 'echo last words; exec sleep 600'", limit=2)
+        self.assertRegex(result.stdout, r"time limit of 2s .*\n== FAILED: stuck; .*\nlast words\n")
         self.assertEqual(result.returncode, 1)
 
     def test_step_that_nothing_waits_for_still_counts(self):

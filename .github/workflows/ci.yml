@@ -17,7 +17,8 @@ concurrency:
 jobs:
   run:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    # This is above the limit of .ci/run, so that the logs are uploaded.
+    timeout-minutes: 100
     container:
       image: rust:1.95-bookworm
       # `--init` reaps the daemons of the tests. Docker cannot keep its layers on the overlay of a container.
@@ -54,8 +55,6 @@ jobs:
           dockerd --host "$DOCKER_HOST" >/var/log/dockerd.log 2>&1 &
           timeout 60 sh -c 'until docker info; do sleep 1; done'
       - run: .ci/run
-        # This is below the limit of the job, so that the logs are uploaded.
-        timeout-minutes: 80
       - if: failure()
         run: tar -czf logs.tar.gz --ignore-failed-read target/ci-logs target/test-logs
       - if: failure()
