@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from harness import UNAVAILABLE
+from harness import KEPT_FILES_VARIABLE, UNAVAILABLE
 from sandbox import processes
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -22,7 +22,8 @@ EXTRA_TOOLS = ["traefik/bin", "nomad/bin"]
 def environment(tools, variables):
     before, after = ([str(ROOT / "target" / folder) for folder in folders] for folders in (tools, EXTRA_TOOLS))
     path = os.pathsep.join([*before, os.environ["PATH"], *after])
-    return os.environ | {"PATH": path, "PYTHONPATH": str(ROOT / "tests/integration"), "PYTHONUNBUFFERED": "1"} | variables
+    python = {"PYTHONPATH": str(ROOT / "tests/integration"), "PYTHONUNBUFFERED": "1"}
+    return os.environ | python | {"PATH": path, KEPT_FILES_VARIABLE: os.getcwd()} | variables
 
 
 def rescue_logs():

@@ -13,6 +13,8 @@ from pathlib import Path
 HASHICORP = "/usr/bin/serf"
 TIMEOUT = 60
 UNAVAILABLE = 77
+# pytest sets it to the folder that it keeps if the test fails.
+KEPT_FILES_VARIABLE = "TEST_KEPT_FILES"
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -90,5 +92,7 @@ def run_isolated(test, path, directory):
         for log in sorted(Path().glob("*.log")):
             lines = [line for line in log.read_text().splitlines() if "DEBUG" not in line and "agent.ipc" not in line]
             print(f"---- {log}", *lines[-10:], sep="\n")
+            if KEPT_FILES_VARIABLE in os.environ:
+                shutil.copy(log, os.environ[KEPT_FILES_VARIABLE])
         print(getattr(error, "stdout", ""), getattr(error, "stderr", ""))
         raise

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from harness import isolate, run
+from harness import KEPT_FILES_VARIABLE, isolate, run
 
 from testbed.cluster import Cluster
 
@@ -61,7 +61,8 @@ def run_job(program: str, job: Job) -> str | None:
             job.test(cluster)
     except Exception as error:  # noqa: BLE001 - The other jobs go on, and the report has the error.
         Path("traceback.txt").write_text(traceback.format_exc())
-        kept = shutil.copytree(".", tempfile.mkdtemp(prefix=f"serf-{job.name}-"), dirs_exist_ok=True)
+        kept = tempfile.mkdtemp(prefix=f"serf-{job.name}-", dir=os.environ.get(KEPT_FILES_VARIABLE))
+        shutil.copytree(".", kept, dirs_exist_ok=True)
         repeat = shlex.join([str(LAUNCHER), command_line()[0], program, *job.options])
         report = f"FAILED {job.name}: {type(error).__name__}: {error}\n  repeat: {repeat}\n  logs and data: {kept}"
 
