@@ -1,6 +1,5 @@
 use chrono::DateTime;
 use proptest::prelude::{ProptestConfig, proptest};
-use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 use serfdom_agent::remote::services::validate;
 
@@ -448,7 +447,7 @@ const LABELS: &str = "((SERVICE_(8[01]_|0_)?(NAME|ID|TAGS|PORT|ADDRESS|WEIGHT|IG
 const PORTS: &str = "(8[01](/udp)?(=(|::|0\\.0\\.0\\.0|127\\.0\\.0\\.1|fd00::1):[0-9]{1,5})? ){0,3}";
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 500, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 500, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn any_labels_give_valid_services_or_one_line_of_error(labels in LABELS, ports in PORTS) {

@@ -12,7 +12,6 @@ use crate::wire::serf::{self, KeyRequest, MessageKind, PushPull, RelayHeader, Ud
 use alloc::vec;
 use proptest::collection::vec as many;
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use super::name_conflicts::known;
 use super::queries::{answer_to, encode, read_query, wire};
@@ -366,7 +365,7 @@ fn check_invariants(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn invariants_hold_after_random_input(actions in many(any_action(), 1..60)) {

@@ -2,7 +2,6 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use serfdom_proto::wire::serf::{self, MessageKind, RelayHeader, UdpAddr};
 
 use crate::serf::arbitrary;
@@ -76,7 +75,7 @@ fn conversation() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn node_survives_arbitrary_messages(bytes in prop_oneof![conversation(), vec(any::<u8>(), 0..300)]) {
