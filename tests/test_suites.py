@@ -13,6 +13,8 @@ INTEGRATION = ROOT / "tests/integration"
 # .ci/run builds the same commits.
 RELEASES = ["1988e8c3", "f5379f16"]
 OLDEST_RELEASE = "f899fae4"
+UPGRADE_SCRIPTS = ["mixed_versions", "rollback"]
+OLDEST_UPGRADE_SCRIPTS = ["mixed_versions", "rollback_0_1"]
 TIMED_RESTARTS = ["most_agents_leave_and_return", "power_loss_ends_a_pause"]
 
 
@@ -133,8 +135,8 @@ def test_ordeal(serf, options):
 @mark.slow
 @mark.upgrades
 @mark.parametrize(("name", "commit"), [
-    *(pytest.param(name, commit, marks=with_release(commit)) for name in ["mixed_versions", "rollback"] for commit in RELEASES),
-    *(pytest.param(name, OLDEST_RELEASE, marks=[with_release(OLDEST_RELEASE), mark.release]) for name in ["mixed_versions", "rollback_0_1"]),
+    *(pytest.param(name, commit, marks=with_release(commit)) for name in UPGRADE_SCRIPTS for commit in RELEASES),
+    *(pytest.param(name, OLDEST_RELEASE, marks=[with_release(OLDEST_RELEASE), mark.release]) for name in OLDEST_UPGRADE_SCRIPTS),
 ])
 def test_with_release(serf, name, commit):
     run_script(f"upgrades/{name}.py", serf, released_program(commit))
@@ -154,5 +156,6 @@ def test_restart(serf, cases, released):
 def test_each_script_has_a_test():
     tests = "".join(path.read_text() for path in ROOT.glob("tests/test_*.py"))
     scripts = [path.relative_to(INTEGRATION) for path in INTEGRATION.rglob("*.py") if os.access(path, os.X_OK)]
-    forgotten = [str(script) for script in scripts if f'"{script}"' not in tests and f'"{script.stem}"' not in tests]
+    with_release = {f"upgrades/{name}.py" for name in [*UPGRADE_SCRIPTS, *OLDEST_UPGRADE_SCRIPTS]}
+    forgotten = [script for script in map(str, scripts) if f'"{script}"' not in tests and script not in with_release]
     assert scripts and not forgotten

@@ -126,5 +126,5 @@ def test_status_warns_of_a_loopback_address_once_another_machine_gets_it(serf):
     until("the warning", lambda: "loopback-service" in codes())
 
     del first.settings["services"][0]["address"]
-    first.reload()
+    assert first.reload().returncode == 0
     until("its end", lambda: "loopback-service" not in codes())
