@@ -20,7 +20,7 @@ trap '{ umask -p; export -p; echo "cd $PWD"; } > /run/shell' EXIT
 
 def comparable(output):
     """The words of each line, without what differs between runs: times, the member that was first to report, and a deploy's steps."""
-    output = re.sub(r"(?m)^web-\d: (starting|waiting|running the deploy).*\n", "", output)
+    output = re.sub(r"(?m)^(web-\d: (taking it out|waiting|running the deploy)|waiting up to ).*\n", "", output)
     output = re.sub(r"[\d-]+T[\d:.]+Z|\d\d:\d\d:\d\d|(?<= in )[\dm.]+s\b", "TIME", output)
     output = re.sub(r"reported by web-\d", "reported by MEMBER", output)
     return [line.split() for line in output.strip().splitlines()]
