@@ -45,9 +45,11 @@ start() {
 
 stop() {
     pid=$(cat "$pid_file")
+    children=$(pgrep -d , -P "$pid" || true)
     kill "$pid"
-    # Nothing may reap a daemon here, so this waits for its files to close.
-    while [ -e "/proc/$pid/fd/0" ]; do sleep 0.1; done
+    # Nothing may reap a daemon here, so a zombie counts as gone. Until then it may hold its ports, and so may its children.
+    # shellcheck disable=SC2009
+    while ps -o stat= -p "$pid${children:+,$children}" | grep -qv ^Z; do sleep 0.1; done
 }
 
 case $1 in
