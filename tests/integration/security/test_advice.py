@@ -109,6 +109,10 @@ def expect_safe(cluster, *codes, added=()):
 # Two clusters meet. With invitations, their values would merge by themselves.
 
 
+def foreign_members(machine):
+    return set(json.loads(machine.attempt("kv status -format=json").stdout)["foreign"])
+
+
 def meet_new_cluster(cluster, holders):
     """Two new machines have found only each other. Their image sets a key that the old cluster then deletes."""
     old = establish(cluster, 2, has_roles=False)
@@ -124,7 +128,9 @@ def meet_new_cluster(cluster, holders):
         until(f"the cluster ID of {machine}", lambda it=machine: "none yet" not in it.command("kv status"))
     cluster.stop(old[holders:], signal.SIGINT)
     old[0].command(f"join {new[0].ip}")
-    expect(cluster.running, lambda it: len(it.live_members()), holders + 2)
+    # A side may only discard its values once it knows how many members have the others.
+    expect(old[:holders], foreign_members, names(new))
+    expect(new, foreign_members, names(old[:holders]))
     return old[0], new
 
 
