@@ -159,7 +159,10 @@ impl DataDir {
     /// Compares the node with the last owner of the directory.
     fn compare_owner(&mut self) -> Result<(), DataDirError> {
         self.owner = Owner::of_directory(&self.options.claimant, &self.path);
-        self.owner.installation = getrandom::u64().ok();
+        #[cfg(not(target_os = "unknown"))]
+        {
+            self.owner.installation = getrandom::u64().ok();
+        }
         self.saved_owner = Owner::read(&self.path);
         let Some(last) = self.saved_owner.clone() else {
             let path = self.path.join(OWNER_FILE);
