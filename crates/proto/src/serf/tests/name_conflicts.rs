@@ -65,9 +65,13 @@ impl Bench {
     /// Delivers a claim to the name of the local node. Returns the conflict query, if the node sends one.
     pub(super) fn claimed(&mut self) -> Option<Vec<u8>> {
         self.posts();
+        self.broadcasts();
         self.claim("me");
+        let is_query = |message: &Vec<u8>| message[0] == MessageKind::Query as u8;
+        assert!(!self.broadcasts().iter().any(is_query), "the conflict query is never gossiped");
+
         let mut sent: Vec<_> = self.posts().into_iter().map(|(_, message)| message).collect();
-        sent.retain(|message| message[0] == MessageKind::Query as u8);
+        sent.retain(is_query);
         sent.dedup();
         assert!(sent.len() <= 1);
         sent.pop()
@@ -306,6 +310,7 @@ fn conflict_policy_sees_all_conflicts_and_decides_about_own_name() {
         assert_eq!(bench.claimed().is_some(), ours);
         bench.claim("foo");
         assert_eq!(bench.posts(), [], "that is up to foo");
+        assert_eq!(bench.broadcasts(), [[0; 0]; 0], "that is up to foo");
         let reported = recorded.1.lock().unwrap().clone();
         assert_eq!(reported, [("me", default), ("foo", default)].map(|(n, d)| (n.into(), Status::Alive, d)));
         assert_eq!(bench.node.stats().conflicts, 2);
