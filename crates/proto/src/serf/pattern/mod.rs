@@ -162,7 +162,7 @@ impl Pattern {
         self.matcher()(text)
     }
 
-    /// Returns a function that does what [`Pattern::matches`] does. It allocates its memory only once, so it is
+    /// Returns a function that does what [`Pattern::matches`] does. It reuses its memory, so it is
     /// faster for many short texts.
     pub fn matcher(&self) -> impl FnMut(&[u8]) -> bool + Send {
         let mut cache = self.regex.create_cache();
