@@ -21,9 +21,9 @@ pub(crate) const COMMAND: Command = Command {
     name: "members",
     synopsis: "Lists the members of a Serf cluster",
     about: "List the members of the cluster with their addresses, states and tags.\n\
-        -name, -status and -tag are regular expressions that must match the whole value. -node, -where and \
-        -service work as in `serf query`, but also list members that have failed or left. If you combine filters, a \
-        member must match all of them.",
+        -name, -status and -tag are regular expressions that must match the whole value, so put alternatives in \
+        parentheses: `(web|db)`. -node, -where and -service work as in `serf query`, but also list members that have \
+        failed or left. If you combine filters, a member must match all of them.",
     flags: &[
         Flag::switch("detailed").help(
             "Also show protocol versions, which JSON always includes. On a terminal and in JSON, add each \
