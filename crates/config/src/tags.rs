@@ -25,7 +25,7 @@ pub fn parse_all<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> Result<Ta
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         _ => Err(format!("Invalid tag: '{}'", text.as_ref())),
     };
-    texts.into_iter().map(parse).collect()
+    Ok(texts.into_iter().map(parse).collect::<Result<Vec<_>, _>>()?.collect_tree())
 }
 
 /// The content of a tags file.

@@ -16,7 +16,7 @@ use serfdom_discovery::selector::Selector;
 use serfdom_support::text::{self, logged_name};
 
 use crate::doubts::{Doubt, Doubts, MEMBER_FIELDS};
-use crate::objects::{Instance, Member, is_on_a_member, placement, round_trip_to};
+use crate::objects::{Instance, Member, is_on_a_member, map_of, placement, round_trip_to};
 use crate::query::{AskError, MemberRow, Query, Row, Text};
 
 /// Most parts of a name that are tried as the name of a service. Each takes a query.
@@ -79,7 +79,7 @@ pub(crate) fn context(
     };
     let (for_key, for_prefix) = (functions.clone(), functions.clone());
 
-    Value::from_pairs([
+    map_of([
         ("node", node.unwrap_or_default()),
         ("members", members(true)),
         ("all_members", members(false)),
@@ -240,7 +240,7 @@ impl Functions {
                 }
                 pairs.push((key.strip_prefix(&prefix).unwrap_or(&key).to_owned(), utf8(&key, value)?));
             }
-            Ok(Some(Value::from_pairs(pairs)))
+            Ok(Some(map_of(pairs)))
         })?;
         Ok(values.unwrap_or_default())
     }

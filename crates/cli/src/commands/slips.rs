@@ -1,5 +1,6 @@
 //! What a command does when it would probably reach more machines than were meant.
 
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::remote::health::HealthStatus;
 use serfdom_client::remote::services::{InstanceDocument, Selection, list};
 use serfdom_client::remote::{CallError, if_supported};
@@ -50,7 +51,7 @@ pub(super) fn shortfalls(
 /// An older agent has none.
 pub(super) async fn minimums(agent: &Client) -> Result<Minimums, CallError> {
     let services = if_supported(list(agent, &Selection::default()).await)?.unwrap_or_default();
-    Ok(services.into_iter().filter_map(|service| Some((service.name, service.minimum?))).collect())
+    Ok(services.into_iter().filter_map(|service| Some((service.name, service.minimum?))).collect_tree())
 }
 
 /// Fails if a service would fall below its minimum without the instances that `is_taken` selects. An operator has set

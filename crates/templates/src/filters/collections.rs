@@ -7,6 +7,7 @@ use minijinja::{Error, ErrorKind, Value};
 use serfdom::proto::trees::CollectTree;
 
 use super::invalid;
+use crate::objects::map_of;
 
 pub(super) fn is_list(value: &Value) -> bool {
     matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable)
@@ -59,7 +60,7 @@ fn merge(maps: &[Value], is_recursive: bool) -> Result<Value, Error> {
             merged.insert(key, value);
         }
     }
-    Ok(Value::from_pairs(merged))
+    Ok(map_of(merged))
 }
 
 /// The names under which an item of `dict2items` and `items2dict` has its key and its value.
@@ -72,7 +73,7 @@ fn item_names(options: &Kwargs) -> Result<(&str, &str), Error> {
 
 pub(super) fn dict2items(map: &Value, options: Kwargs) -> Result<Value, Error> {
     let (key_name, value_name) = item_names(&options)?;
-    let item = |(key, value)| Value::from_pairs([(key_name, key), (value_name, value)]);
+    let item = |(key, value)| map_of([(key_name, key), (value_name, value)]);
     Ok(pairs(map)?.into_iter().map(item).collect())
 }
 
@@ -87,7 +88,7 @@ pub(super) fn items2dict(list: &Value, options: Kwargs) -> Result<Value, Error> 
         }
         pairs.push((key, value));
     }
-    Ok(Value::from_pairs(pairs))
+    Ok(map_of(pairs))
 }
 
 pub(super) fn flatten(list: &Value, levels: Option<usize>, options: Kwargs) -> Result<Vec<Value>, Error> {

@@ -184,12 +184,12 @@ impl<'a> Parser<'a> {
         if let Some(label) = self.common("port") {
             let port = label.port()?;
             self.endpoint(port, self.address(port)?).map_err(|reason| label.error(reason))?;
-            return Ok([port].into());
+            return Ok([port].collect_tree());
         }
 
         if self.attributes.is_empty() && traefik::is_enabled(&self.container.config.labels) {
             let reachable = routing.ports().find(|&port| self.endpoint(port, None).is_ok());
-            return Ok(reachable.into_iter().collect());
+            return Ok(reachable.collect_tree());
         }
 
         let owner = self.container.network_owner.as_ref();

@@ -2,6 +2,7 @@
 //! list: it finds the members that have joined meanwhile, and another run continues where this one has stopped.
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use serfdom_agent::command_line::CollectTree;
 use serfdom_client::remote::deploys::{Failure as InstallFailure, FinishDeploy, Install, Progress};
 use serfdom_client::remote::queries::MemberError;
 use serfdom_client::remote::wire::MemberCall;
@@ -170,8 +171,10 @@ impl Rollout<'_> {
 
         let mut members = state.members_without(&release.version);
         members.retain(|name, _| !self.finished.contains(name));
-        self.left_over =
-            members.iter().map(|(name, it)| (name.clone(), it.unwrap_or("the deploy has stopped"))).collect();
+        self.left_over = members
+            .iter()
+            .map(|(name, it)| (name.clone(), it.unwrap_or("the deploy has stopped")))
+            .collect_tree();
         self.report.total = self.finished.len() + members.len();
         self.is_running |= state.is_running_anywhere(&release.version);
         self.undo_command = state.undo_command(&release.version);

@@ -2,7 +2,7 @@
 
 mod remote_agent;
 
-use serfdom_agent::command_line::{SignalKind, TemplateReporter, listen_for};
+use serfdom_agent::command_line::{CollectTree, SignalKind, TemplateReporter, listen_for};
 use serfdom_agent::templates::{Cluster, Template, TemplateError, TemplateSettings, follow, update};
 use tokio::sync::watch;
 
@@ -185,7 +185,8 @@ fn load(flags: &Flags) -> Result<Template> {
         let parsed = text.rsplit_once(':').and_then(|(tags, n)| Some((tags.to_owned(), n.parse().ok()?)));
         parsed.ok_or_else(|| format!("Error: invalid -needs {text:?}; write TAGS:N, as in role=web:2"))
     });
-    let (name, from, needs) = (String::new(), from.to_owned(), needs.collect::<Result<_, _>>()?);
+    let (name, from, needs) =
+        (String::new(), from.to_owned(), needs.collect::<Result<Vec<_>, _>>()?.collect_tree());
     let [to, check, then] = ["to", "check", "then"].map(|name| flags.text(name));
     let [wait, wait_max, timeout] = ["wait", "wait-max", "timeout"].map(|name| flags.duration(name));
     let settings = TemplateSettings { name, from, to, needs, check, then, wait, wait_max, timeout };

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serfdom_discovery::deploy::{Deployment, META_KEY};
+use serfdom_proto::trees::CollectTree;
 
 use crate::remote::verdict::HealthStatus;
 
@@ -148,7 +149,8 @@ impl ChangeDocument {
             event: event.to_owned(),
             instance: Some(instance.clone()),
         };
-        let mut remaining: BTreeMap<_, _> = before.iter().map(|old| ((&old.node, &old.id), old)).collect();
+        let mut remaining: BTreeMap<_, _> =
+            before.iter().map(|old| ((&old.node, &old.id), old)).collect_tree();
 
         let mut changes = Vec::new();
         for new in after {

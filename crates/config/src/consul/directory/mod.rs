@@ -94,7 +94,8 @@ fn is_hcl(location: &Location) -> bool {
 }
 
 fn entries(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
-    fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
+    let entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
+    Ok(entries.iter().map(fs::DirEntry::path).collect_tree())
 }
 
 fn read_file(collector: &mut Collector, path: &Path) -> Option<Document> {
