@@ -129,15 +129,20 @@ test("the demo's scene follows the cluster and draws it", async () => {
   scene.applyTool("crash", 4);
   run(100, 200);
   assert.notDeepEqual(scene.statusShares(4), scene.statusShares(5));
-  assert.ok(scene.lines().some((line) => line.includes("n4 failed") && line.includes("reported by 9")), scene.lines().join());
+  const assertLogged = (line) =>
+    assert.ok(scene.lines().some((text) => text.includes(line)), `${line}: ${scene.lines().join()}`);
+  assertLogged("n4 failed, reported by 9");
+
+  // The restarted node reports the join of each member, which would push other lines out of the log.
   scene.applyTool("crash", 4);
+  run(100, 200);
+  assertLogged("n4 joined");
+
   scene.applyTool("event", 0);
   scene.applyTool("query", 3);
   scene.applyTool("leave", 7);
   run(100, 200);
-  for (const line of ["n7 left", "n4 joined", "event “deploy”", "query of n3, answered by "]) {
-    assert.ok(scene.lines().some((text) => text.includes(line)), `${line}: ${scene.lines().join()}`);
-  }
+  ["n7 left", "event “deploy”, received by 10", "query of n3, answered by "].forEach(assertLogged);
   scene.split();
   scene.cut(0, 1);
   run(50, 200);
