@@ -166,6 +166,10 @@ impl<H: EventHandler> EventLoop<H> {
         self.record_wake(now);
         self.check_address(now);
         let is_late = self.deadline.is_some_and(|deadline| deadline.at + LATE <= now);
+        if is_late {
+            // Until tokio has looked at a socket again, it reports that no datagram is waiting.
+            yield_to_sockets().await;
+        }
         let bursts = if is_late { CATCH_UP_BURSTS } else { 1 };
 
         for burst in 1..=bursts {

@@ -441,22 +441,30 @@ fn broken_stream_is_reported() {
 /// answered in time.
 #[test]
 fn waiting_datagrams_are_delivered_before_overdue_deadline() {
+    const MANY: u64 = 200;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let mut node = Node::start("127.0.0.1:0");
-        node.ask(Ask::WakeIn(Duration::from_millis(500)));
-        node.count().await;
-        let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-        const MANY: u64 = 200;
-        for _ in 0..MANY {
-            socket.send_to(&[0], node.addr).unwrap();
+        // A request wakes the driver before the runtime has looked at the socket.
+        for has_request in [false, true] {
+            let mut node = Node::start("127.0.0.1:0");
+            node.ask(Ask::WakeIn(Duration::from_millis(500)));
+            node.count().await;
+            let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+            for _ in 0..MANY {
+                socket.send_to(&[0], node.addr).unwrap();
+            }
+            if has_request {
+                let to = socket.local_addr().unwrap().into();
+                node.ask(Ask::Send(Transmit { to, node: None, bytes: vec![0] }));
+            }
+
+            // This blocks the only thread, and the driver with it.
+            let begun = std::time::Instant::now();
+            while begun.elapsed() < Duration::from_millis(600) {
+                std::hint::spin_loop();
+            }
+            assert_eq!(node.seen().await, Seen::Woken { early: false, datagrams: MANY }, "{has_request}");
         }
-        // This blocks the only thread, and the driver with it.
-        let begun = std::time::Instant::now();
-        while begun.elapsed() < Duration::from_millis(600) {
-            std::hint::spin_loop();
-        }
-        assert_eq!(node.seen().await, Seen::Woken { early: false, datagrams: MANY });
     });
 }
 
