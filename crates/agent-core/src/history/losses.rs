@@ -6,7 +6,7 @@
 //! its registrations do. A name that goes while the origin stays was deregistered.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serfdom::Name;
 use serfdom::proto::vec_map::VecSet;
@@ -16,7 +16,7 @@ use serfdom_discovery::service::announcement::{AnnouncedState, NAME_PREFIX};
 use serfdom_support::text::printable;
 
 use super::departures::{NAMES_MAX, limited};
-use super::{History, State};
+use super::{History, SERVICES_WAIT, State};
 
 const REGISTERED: &[u8] = b"true";
 const EXPIRED: &[u8] = b"false";
@@ -37,6 +37,14 @@ pub(super) struct Watched {
     name: String,
     origin: Option<u64>,
     is_lost: bool,
+    /// Since when the member has listed the service without a record.
+    unrecorded_since: Option<Instant>,
+}
+
+impl Watched {
+    fn new(name: String, origin: Option<u64>) -> Self {
+        Self { name, origin, is_lost: false, unrecorded_since: None }
+    }
 }
 
 impl Registry {
@@ -90,7 +98,7 @@ impl State {
     }
 
     /// Must be called after the entries for this state are recorded.
-    pub(super) fn follow_registry(&mut self, node: &Name, state: &AnnouncedState) {
+    pub(super) fn follow_registry(&mut self, node: &Name, state: &AnnouncedState, now: Instant) {
         let origin = state.named_record("").and_then(|record| serde_json::from_slice(record).ok());
         let is_valid = |name: &&str| printable(name) == *name && state.allows(Right::Service, name);
         let registered = limited(state.names_with(REGISTERED).filter(is_valid).map(str::to_owned));
@@ -109,20 +117,28 @@ impl State {
                 continue;
             }
 
+            // The records and the services arrive in either order. A service that outlasts its record for longer than that
+            // now comes from the configuration, or its member has gone back to a release without records.
+            if watched.unrecorded_since.is_some_and(|since| now > since + SERVICES_WAIT) {
+                continue;
+            }
+
             let services = services.get_or_insert_with(|| state.decode().services);
             let is_listed = services.iter().any(|service| service.has_name(&watched.name));
             if !is_listed && !std::mem::replace(&mut watched.is_lost, true) {
                 self.push(loss(node, watched.name.clone()));
             }
-            // The records and the services arrive in either order. A listed service without any record means that the member
-            // has gone back to an older release.
-            if is_listed == origin.is_some() {
+            if is_listed && record.is_none() {
+                watched.unrecorded_since.get_or_insert(now);
+            }
+            // An origin that is still on its way may show that the service was deregistered after all.
+            if is_listed || origin.is_none() {
                 kept.push(watched);
             }
         }
 
         kept.truncate(NAMES_MAX);
-        kept.extend(registered.into_iter().map(|name| Watched { name, origin, is_lost: false }));
+        kept.extend(registered.into_iter().map(|name| Watched::new(name, origin)));
         if !kept.is_empty() {
             self.registered.insert(node.clone(), kept);
         }
@@ -151,4 +167,36 @@ fn loss(node: &Name, service: String) -> Entry {
     let mut entry = Entry::new(node, Change::ServiceDeregistered, Topic::Prune);
     entry.subject.service_id = Some(shortened(&service.as_str().into()));
     Entry { services: vec![service], ..entry }
+}
+
+#[cfg(test)]
+mod tests {
+    use serfdom::MemberState;
+    use serfdom_discovery::service::announcement::Records;
+    use serfdom_discovery::testing::member_state;
+
+    use super::*;
+
+    /// What is missed if a member returns without its records, and its service goes only after a delay.
+    fn missed_after(delay: Duration) -> Vec<String> {
+        let (mut state, node, start) = (State::new("a".into(), 0), Name::from("db"), Instant::now());
+        state.registered.insert(node.clone(), vec![Watched::new("postgres".into(), Some(1))]);
+
+        let service = br#"{"id":"postgres","name":"postgres","port":1,"weight":1}"#;
+        let records = Records::from_iter([("serfdom:service:postgres".to_owned(), Some(service.to_vec()))]);
+        state.follow_registry(&node, &AnnouncedState::new(member_state(&records), None), start);
+        state.follow_registry(&node, &AnnouncedState::new(MemberState::default(), None), start + delay);
+
+        state.queues.entries().flat_map(|entry| entry.services.clone()).collect()
+    }
+
+    #[test]
+    fn service_is_missed_if_its_record_goes_first() {
+        assert_eq!(missed_after(Duration::from_secs(1)), ["postgres"]);
+    }
+
+    #[test]
+    fn service_that_has_moved_to_the_configuration_is_not_missed() {
+        assert_eq!(missed_after(Duration::from_secs(60)), [""; 0]);
+    }
 }

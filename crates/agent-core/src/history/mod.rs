@@ -319,7 +319,7 @@ impl History {
         for entry in entries {
             if entry.action.is_some() { state.add_action(entry) } else { state.push(entry) }
         }
-        state.follow_registry(node, &member_state);
+        state.follow_registry(node, &member_state, Instant::now());
     }
 
     /// Records a stall if the sum of the node's stalls has grown. Must be called after each iteration of its driver.
