@@ -42,6 +42,13 @@ step() {
     finish "$1"
 }
 
+# failures LOG: prints the lines in which pytest and cargo name a failed test, or else the whole log.
+failures() {
+    # Unlike pytest, cargo doesn't give the reason in that line.
+    sed -n '/^failures:$/,/^test result: /p' "$1" | grep -a -A 1 --no-group-separator 'panicked at' || true
+    grep -aE '^(FAILED|ERROR) |^test .* FAILED$' "$1" || cat "$1"
+}
+
 # Waits for the remaining steps. Prints the time of each step, and then what has failed. Fails if a step has.
 summary() {
     local name wall user system
@@ -56,8 +63,7 @@ summary() {
     if ((SECONDS >= CI_TIME_LIMIT)); then echo "== The time limit of ${CI_TIME_LIMIT}s has ended the last steps; set CI_TIME_LIMIT to raise it"; fi
     for name in "${failed_steps[@]}"; do
         echo "== FAILED: $name; see $logs/$name.log"
-        # These are the lines in which pytest and cargo name a failed test.
-        { grep -aE '^(FAILED|ERROR) |^test .* FAILED$' "$logs/$name.log" || cat "$logs/$name.log"; } | tail -n 12 | cut -c 1-300
+        failures "$logs/$name.log" | tail -n 12 | cut -c 1-300
     done
     [ "${#failed_steps[@]}" = 0 ]
 }

@@ -26,6 +26,12 @@ class Steps(unittest.TestCase):
         self.assertIn("100\n", (self.directory / "target/ci-logs/tests.log").read_text())
         self.assertEqual(result.returncode, 1)
 
+    def test_failed_test_of_cargo_is_shown_with_its_reason(self):
+        lines = ["test dns ... FAILED", "failures:", "thread dns panicked at a.rs:1:", "no answer", "test result: FAILED."]
+        output = "\n".join(lines)
+        result = self.run_steps(f"step tests sh -c 'echo \"{output}\"; exit 1'")
+        self.assertTrue(result.stdout.endswith("thread dns panicked at a.rs:1:\nno answer\ntest dns ... FAILED\n"), result.stdout)
+
     def test_step_that_a_signal_ends_fails(self):
         result = self.run_steps("step interrupted sh -c 'echo last words; kill -INT $$'")
         self.assertTrue(result.stdout.endswith("interrupted.log\nlast words\n"), result.stdout)
