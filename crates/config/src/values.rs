@@ -1,9 +1,9 @@
 //! The values of all settings, merged from files, variables and flags.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use serde_json::{Map, Value};
+use serfdom::proto::vec_map::VecMap;
 use serfdom::settings_table::{
     ValueType, {self as table},
 };
@@ -25,13 +25,13 @@ struct Entry {
     /// Where it is set. A list has one location for each item, an object one for each source.
     locations: Vec<Location>,
     /// Where each member of an object is set last.
-    members: BTreeMap<String, Location>,
+    members: VecMap<String, Location>,
 }
 
 /// The values of all settings that the sources contain, by key.
 #[derive(Clone, Default)]
 pub(crate) struct Values {
-    entries: BTreeMap<String, Entry>,
+    entries: VecMap<String, Entry>,
     /// Notes about values that have replaced different ones.
     overrides: Vec<Diagnostic>,
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serfdom::Name;
-use serfdom::proto::vec_map::VecSet;
+use serfdom::proto::vec_map::{VecMap, VecSet};
 use serfdom::trust::Right;
 use serfdom_discovery::history::entry::{Change, Entry, Topic, shortened};
 use serfdom_discovery::service::announcement::{AnnouncedState, NAME_PREFIX};
@@ -49,10 +49,10 @@ impl Watched {
 
 impl Registry {
     /// By key. The origin has the empty name.
-    pub(super) fn records(&self, origin: u64) -> BTreeMap<String, Vec<u8>> {
+    pub(super) fn records(&self, origin: u64) -> VecMap<String, Vec<u8>> {
         let registered = limited(self.names.values().cloned().collect::<VecSet<_>>());
 
-        let mut records = BTreeMap::new();
+        let mut records = VecMap::new();
         for (names, record) in [(&self.expired, EXPIRED), (&registered, REGISTERED)] {
             records.extend(names.iter().map(|name| (format!("{NAME_PREFIX}{name}"), record.to_vec())));
         }

@@ -1,12 +1,12 @@
 //! How an agent reports its latest actions to the others: as records in its member state. They cannot observe these
 //! themselves, because an event and a role have no sender, and a query reaches only the members that it selects.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::OptionFuture;
 use serde::{Deserialize, Serialize};
 use serfdom::proto::trees::sort_by_key;
+use serfdom::proto::vec_map::VecMap;
 use serfdom::trust::Right;
 use serfdom::{Name, Serf};
 use serfdom_discovery::history::action::keys::KeySummary;
@@ -64,7 +64,7 @@ async fn wait_until(time: Instant) {
 }
 
 /// Each record has a key of its own, so that gossip carries only those that have changed.
-async fn write_records(serf: &Serf, prefix: &str, mut records: BTreeMap<String, Vec<u8>>) {
+async fn write_records(serf: &Serf, prefix: &str, mut records: VecMap<String, Vec<u8>>) {
     let (state, part) = (serf.member_states().local(), part_of(prefix));
 
     let mut changes = Vec::new();
@@ -117,7 +117,7 @@ fn decode(node: &Name, state: &AnnouncedState, record: &[u8]) -> Option<Entry> {
 
 impl State {
     /// Wakes the writer of the file, and returns the records of this node by key.
-    fn begin_update(&self) -> BTreeMap<String, Vec<u8>> {
+    fn begin_update(&self) -> VecMap<String, Vec<u8>> {
         self.next_update.send_replace(None);
         if self.queues.entries().any(|entry| !entry.is_written) {
             self.changes.send_replace(());
@@ -137,7 +137,7 @@ impl State {
             self.update_after(LIFETIME - age(latest));
         }
 
-        let (mut records, mut room) = (BTreeMap::new(), BYTES_MAX);
+        let (mut records, mut room) = (VecMap::new(), BYTES_MAX);
         for (change, action) in recent {
             let report = Report { change, action: Action { payload: None, ..action.clone() } };
             let record = serde_json::to_vec(&report).expect("all keys are strings");

@@ -1,7 +1,7 @@
 //! `serf inventory`: prints the members as a dynamic inventory for Ansible.
 
 use serfdom_agent::catalog::{Entry, Outages, identifier};
-use serfdom_agent::command_line::{CollectTree, to_string_pretty};
+use serfdom_agent::command_line::{CollectTree, VecMap, VecSet, to_string_pretty};
 use serfdom_client::message::Status;
 use serfdom_client::remote::if_supported;
 use serfdom_client::remote::services::{InstanceDocument, announced_instances};
@@ -33,7 +33,7 @@ pub(crate) const COMMAND: Command = Command {
 };
 
 /// The instances of each member, by its name.
-type Instances = BTreeMap<String, Vec<InstanceDocument>>;
+type Instances = VecMap<String, Vec<InstanceDocument>>;
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let agent = connect_to_read(flags).await?;
@@ -57,7 +57,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
 
     let mut groups = tag_groups(&hosts, &if all { Outages::default() } else { outages });
-    groups.extend(service_groups.into_iter().map(|name| (name, BTreeSet::new())));
+    groups.extend(service_groups.into_iter().map(|name| (name, VecSet::new())));
     for host in &hosts {
         for instance in host.instances.iter().filter(|instance| all || instance.available) {
             groups.entry(service_group(instance)).or_default().insert(&host.entry.hostname);
@@ -91,11 +91,11 @@ fn is_reserved(name: &str, service_groups: &BTreeSet<String>) -> bool {
 }
 
 /// Host names by the name of their group.
-type Groups<'a> = BTreeMap<String, BTreeSet<&'a str>>;
+type Groups<'a> = VecMap<String, VecSet<&'a str>>;
 
 /// The group `serf` and those of the tags, without the unreachable members that leave each.
 fn tag_groups<'a>(hosts: &[Host<'a>], outages: &Outages) -> Groups<'a> {
-    let mut members = BTreeMap::from([("serf".to_owned(), BTreeMap::new())]);
+    let mut members = VecMap::from([("serf".to_owned(), VecMap::new())]);
     for &Host { entry, .. } in hosts {
         let by_tag = entry.tags.iter().map(|(key, value)| identifier(&format!("tag_{key}_{value}")));
         for group in by_tag.chain(["serf".to_owned()]) {
@@ -107,7 +107,7 @@ fn tag_groups<'a>(hosts: &[Host<'a>], outages: &Outages) -> Groups<'a> {
     for (name, mut group) in members {
         let withdrawn = outages.withdrawn(group.values().copied());
         group.retain(|_, name| !withdrawn.contains(name));
-        groups.insert(name, group.into_keys().collect_tree());
+        groups.insert(name, group.into_keys().collect());
     }
     groups
 }
@@ -117,7 +117,7 @@ fn inventory(hosts: &[Host<'_>], groups: &Groups<'_>) -> Value {
     let hosts = hosts.iter().filter(|host| listed.contains(host.entry.hostname.as_str()));
     let variables: Value = hosts.map(|host| (&host.entry.hostname, host.variables())).collect();
 
-    let groups = groups.iter().map(|(name, hosts)| (name.as_str(), json!({"hosts": hosts})));
+    let groups = groups.iter().map(|(name, hosts)| (name.as_str(), json!({"hosts": Vec::from_iter(hosts)})));
     groups.chain([("_meta", json!({"hostvars": variables}))]).collect()
 }
 

@@ -162,7 +162,7 @@ fn codes<'a>(problems: impl Iterator<Item = &'a Problem>) -> Vec<String> {
 fn members_part(listing: &Listing, picture: &Picture, colours: bool) -> Part {
     let problems = picture.problems.iter().filter(|it| it.code == MEMBER_DOWN);
     let mut down: Vec<String> = problems.clone().map(|problem| problem.node.clone()).collect();
-    down.sort();
+    down.sort_unstable();
 
     let mut lines = vec![format!("{}.", counts(listing, colours))];
     if let Some(first) = down.first() {

@@ -7,6 +7,7 @@ use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
 use serfdom::Name;
 use serfdom::proto::trees::CollectTree;
+use serfdom::proto::vec_map::VecMap;
 use serfdom_agent_core::model::selection::{AnnouncedNames, selected_on};
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::instance::Instance;
@@ -74,9 +75,9 @@ struct Server {
 }
 
 /// Instances by the name of their service, in lower case.
-type Services<'a> = BTreeMap<String, Vec<Instance<'a>>>;
+type Services<'a> = VecMap<String, Vec<Instance<'a>>>;
 /// Members by the value of a tag.
-type Roles<'a> = BTreeMap<&'a str, Vec<Target<'a>>>;
+type Roles<'a> = VecMap<&'a str, Vec<Target<'a>>>;
 
 /// List services for Traefik
 ///

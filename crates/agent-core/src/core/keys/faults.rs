@@ -38,7 +38,7 @@ impl Faults {
     pub(super) fn into_texts(self) -> Vec<String> {
         let mut texts = self.general;
         for (reason, mut names) in self.by_reason {
-            names.sort();
+            names.sort_unstable();
             names.dedup();
             texts.push(format!("{}: {reason}", first_of(&names)));
         }

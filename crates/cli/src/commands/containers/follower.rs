@@ -9,7 +9,7 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom_agent::command_line::CollectTree;
+use serfdom_agent::command_line::{CollectTree, VecMap};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -79,7 +79,7 @@ struct Session<'a> {
     /// The containers of the last full list that have no result yet. `None` while no list is under way.
     awaited: Option<BTreeSet<String>>,
     /// The containers whose last inspection has failed.
-    failures: BTreeMap<String, Problems>,
+    failures: VecMap<String, Problems>,
 }
 
 impl<'a> Session<'a> {
@@ -92,7 +92,7 @@ impl<'a> Session<'a> {
             due: BTreeMap::new(),
             inspecting: BTreeSet::new(),
             awaited: None,
-            failures: BTreeMap::new(),
+            failures: VecMap::new(),
         }
     }
 

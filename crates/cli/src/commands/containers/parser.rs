@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use serfdom::address::ip_without_port;
-use serfdom_agent::command_line::{CollectTree, VecMap};
+use serfdom_agent::command_line::{VecMap, VecSet};
 use serfdom_client::remote::services::ServiceSettings;
 
 use super::attributes::{Attributes, apply, check_options};
@@ -121,7 +121,7 @@ impl<'a> Parser<'a> {
 
     fn services(
         &self,
-        ports: &BTreeSet<Port>,
+        ports: &VecSet<Port>,
         warnings: &mut BTreeSet<String>,
     ) -> Result<VecMap<Port, ServiceSettings>> {
         let mut services = VecMap::<Port, ServiceSettings>::new();
@@ -180,23 +180,23 @@ impl<'a> Parser<'a> {
     }
 
     /// The ports that become services. Only a container with nothing but Traefik's labels can have none.
-    fn selected_ports(&self, routing: &Routing<'_>) -> Result<BTreeSet<Port>> {
+    fn selected_ports(&self, routing: &Routing<'_>) -> Result<VecSet<Port>> {
         if let Some(label) = self.common("port") {
             let port = label.port()?;
             self.endpoint(port, self.address(port)?).map_err(|reason| label.error(reason))?;
-            return Ok([port].collect_tree());
+            return Ok(VecSet::from([port]));
         }
 
         if self.attributes.is_empty() && traefik::is_enabled(&self.container.config.labels) {
             let reachable = routing.ports().find(|&port| self.endpoint(port, None).is_ok());
-            return Ok(reachable.collect_tree());
+            return Ok(VecSet::from_iter(reachable));
         }
 
         let owner = self.container.network_owner.as_ref();
         let known = self.container.ports();
         let mut ports = known.clone();
         if self.attributes.is_empty() {
-            ports = routing.named_port().or_else(|| ports.pop_first()).into_iter().collect_tree();
+            ports = routing.named_port().or_else(|| ports.pop_first()).into_iter().collect();
         } else if self.container.has_host_network() || owner.is_some() || ports.is_empty() {
             let named = self.attributes.keys().flatten().map(|&number| Port { number, is_udp: false });
             ports.extend(named.filter(|&port| !known.contains(&Port { is_udp: true, ..port })));
@@ -211,7 +211,7 @@ impl<'a> Parser<'a> {
     }
 
     /// These are no errors, because an image can have labels for more ports than a container publishes.
-    fn labels_of_other_ports(&self, ports: &BTreeSet<Port>) -> Vec<String> {
+    fn labels_of_other_ports(&self, ports: &VecSet<Port>) -> Vec<String> {
         let mut warnings = Vec::new();
         for (number, attributes) in &self.attributes {
             if let (Some(number), Some(label)) = (number, attributes.values().next())

@@ -2,7 +2,7 @@
 //! list: it finds the members that have joined meanwhile, and another run continues where this one has stopped.
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom_agent::command_line::CollectTree;
+use serfdom_agent::command_line::VecMap;
 use serfdom_client::remote::deploys::{Failure as InstallFailure, FinishDeploy, Install, Progress};
 use serfdom_client::remote::queries::MemberError;
 use serfdom_client::remote::wire::MemberCall;
@@ -26,7 +26,7 @@ struct Rollout<'a> {
     /// The members that have had their turn. The agent lists their new state a moment later.
     finished: BTreeSet<String>,
     /// The other members that lack the version, each with the reason why it is skipped.
-    left_over: BTreeMap<String, &'static str>,
+    left_over: VecMap<String, &'static str>,
     /// Whether an instance is known to run the version.
     is_running: bool,
     undo_command: Option<String>,
@@ -94,7 +94,7 @@ pub(super) async fn run(
         recovery: Recovery::new(options, agent),
         report: Report::new(0, Detail::Brief),
         finished: BTreeSet::new(),
-        left_over: BTreeMap::new(),
+        left_over: VecMap::new(),
         is_running: false,
         undo_command: None,
         out,
@@ -171,10 +171,8 @@ impl Rollout<'_> {
 
         let mut members = state.members_without(&release.version);
         members.retain(|name, _| !self.finished.contains(name));
-        self.left_over = members
-            .iter()
-            .map(|(name, it)| (name.clone(), it.unwrap_or("the deploy has stopped")))
-            .collect_tree();
+        self.left_over =
+            members.iter().map(|(name, it)| (name.clone(), it.unwrap_or("the deploy has stopped"))).collect();
         self.report.total = self.finished.len() + members.len();
         self.is_running |= state.is_running_anywhere(&release.version);
         self.undo_command = state.undo_command(&release.version);

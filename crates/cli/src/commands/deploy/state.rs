@@ -1,6 +1,6 @@
 //! The versions of one service, as the agent lists them.
 
-use serfdom_agent::command_line::CollectTree;
+use serfdom_agent::command_line::{CollectTree, VecMap};
 use serfdom_client::remote::deploys::{Deployment, GetPlan, Plan, Release, Stage};
 use serfdom_client::remote::health::HealthStatus::{Failed, Leaving, Unreachable};
 use serfdom_client::remote::services::{InstanceDocument, Selection, find};
@@ -77,8 +77,8 @@ impl State {
     }
 
     /// The members with an instance that doesn't run a version, each with the reason if a deploy can't change that.
-    pub(super) fn members_without(&self, version: &str) -> BTreeMap<String, Option<&'static str>> {
-        let mut members = BTreeMap::new();
+    pub(super) fn members_without(&self, version: &str) -> VecMap<String, Option<&'static str>> {
+        let mut members = VecMap::new();
         for (instance, deployment) in &self.instances {
             let obstacle = match (deployment, instance.status()) {
                 (Some(deployment), _) if deployment.runs(version) => continue,

@@ -2,7 +2,7 @@
 
 pub(super) mod rotate;
 
-use serfdom_agent::command_line::CollectTree;
+use serfdom_agent::command_line::{CollectTree, VecSet};
 use serfdom_client::message::{KeyResponse, Status};
 
 use super::*;
@@ -134,7 +134,7 @@ async fn warnings_from_members(agent: &Client) -> Vec<String> {
             absent.push(format!("{} ({})", member.name, member.status));
         }
     }
-    absent.sort();
+    absent.sort_unstable();
 
     let mut warnings = Vec::new();
     if !absent.is_empty() {
@@ -163,7 +163,7 @@ fn print(
         out.report("", &document(action, &report, error.as_ref()));
         return exit_code(error.is_none());
     }
-    let messages: BTreeSet<_> = report.messages.iter().flatten().collect_tree();
+    let messages: VecSet<_> = report.messages.iter().flatten().collect();
     if let Some(error) = error {
         let row = |(node, message): &(Text, Text)| vec!["failed:".into(), node.into(), message.into()];
         if !messages.is_empty() {
@@ -174,7 +174,7 @@ fn print(
     }
     out.line(format!("==> {success}"));
     if action == "list" {
-        let keys: BTreeSet<_> = report.keys.iter().flatten().collect_tree();
+        let keys: VecSet<_> = report.keys.iter().flatten().collect();
         let rows = keys.into_iter().map(|(key, count)| {
             // If some nodes lack a key, it should be installed again or removed.
             let style = if *count == report.num_nodes { Style::Green } else { Style::Yellow };

@@ -79,7 +79,7 @@ pub(crate) struct Capacity {
     /// The members of each group, with the reason if they are out of service.
     groups: VecMap<Group, VecMap<String, Option<String>>>,
     /// The number of healthy instances that a member adds to a service.
-    sizes: BTreeMap<(Group, String), usize>,
+    sizes: VecMap<(Group, String), usize>,
     pub(crate) minimums: Minimums,
     /// The worst state of each member.
     ranks: VecMap<String, Rank>,

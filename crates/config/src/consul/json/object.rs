@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serfdom::duration::GoDuration;
 use serfdom::proto::trees::CollectTree;
+use serfdom::proto::vec_map::VecMap;
 use serfdom_discovery::check::service::Origin;
 
 use super::rejection::{Rejection, Remark};
@@ -20,7 +21,7 @@ const BLOCKS: [&str; 9] =
 const NANOSECONDS_MIN: f64 = 1e7;
 
 /// The members of an object that are not read yet: the key as written and the value, by their folded key.
-pub(super) struct Object(BTreeMap<String, (String, Value)>);
+pub(super) struct Object(VecMap<String, (String, Value)>);
 
 impl Object {
     /// Of a key in two spellings, the later value holds, and objects are merged.
@@ -31,7 +32,7 @@ impl Object {
             _ => return Err(Rejection::NoObject(what)),
         };
 
-        let mut members: BTreeMap<String, (String, Value)> = BTreeMap::new();
+        let mut members: VecMap<String, (String, Value)> = VecMap::new();
         for (key, value) in written.into_iter().filter(|(_, value)| !value.is_null()) {
             match (members.get_mut(&folded(&key)), value) {
                 (Some((_, Value::Object(earlier))), Value::Object(later)) => earlier.extend(later),

@@ -1,12 +1,11 @@
 //! The checks that Consul's clients add and remove one by one. A registered service has them in its registration. The
 //! node and a configured service have them as [`Definition::added`].
 
-use std::collections::BTreeSet;
 use std::error::Error;
 
 use serfdom_proto::swim::Instant;
 use serfdom_proto::text::printable;
-use serfdom_proto::trees::CollectTree;
+use serfdom_proto::vec_map::VecSet;
 
 use super::Services;
 use crate::check::service::Origin;
@@ -119,7 +118,7 @@ impl Services {
         configured: &[Definition],
         node_checks: &[CheckResult],
     ) -> Result<Vec<Definition>, NoRoomAfterReload> {
-        let taken: BTreeSet<&String> = configured.iter().flat_map(|it| &it.check_ids).collect_tree();
+        let taken: VecSet<&String> = configured.iter().flat_map(|it| &it.check_ids).collect();
         let bare_node = (!configured.iter().any(Definition::is_node)).then(Definition::bare_node);
 
         let mut definitions = Vec::new();
