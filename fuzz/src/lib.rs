@@ -5,7 +5,7 @@
 
 #![forbid(unsafe_code)]
 
-// The files of `containers` import one trait from the agent.
+// The files of `containers` import their maps and sets from the agent.
 extern crate self as serfdom_agent;
 
 mod containers;
@@ -20,8 +20,7 @@ mod trust;
 
 /// What the included files of the command line import from the agent.
 mod command_line {
-    pub(crate) use serfdom_proto::trees::CollectTree;
-    pub(crate) use serfdom_proto::vec_map::VecMap;
+    pub(crate) use serfdom_proto::vec_map::{VecMap, VecSet};
 }
 
 #[path = "../../crates/proto/tests/proto/serf/any_file.rs"]
