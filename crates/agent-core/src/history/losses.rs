@@ -117,8 +117,8 @@ impl State {
                 continue;
             }
 
-            // The records and the services arrive in either order. A service that outlasts its record for longer than that
-            // now comes from the configuration, or its member has gone back to a release without records.
+            // The records and the services arrive in either order, so a service may briefly outlast its record. If it stays,
+            // it now comes from the configuration, or its member has gone back to a release without records.
             if watched.unrecorded_since.is_some_and(|since| now > since + SERVICES_WAIT) {
                 continue;
             }

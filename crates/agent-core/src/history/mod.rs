@@ -64,8 +64,8 @@ use crate::model::trust::announced_state;
 const STEP: usize = 16;
 /// A reason that arrives this much later than the tag of its drain is a new reason.
 const REASON_DELAY_MAX: Duration = Duration::from_secs(10);
-/// How long a service of the last run may be missing before it counts as deregistered. A node that has caught up can
-/// still lack the state of a member that has just joined, or some of its parts.
+/// How long the state of a member may be incomplete before the history draws conclusions about its services. A node that
+/// has caught up can still lack the state of a member that has just joined, or some of its parts.
 const SERVICES_WAIT: Duration = Duration::from_secs(10);
 /// An action from this long before the last entry of an earlier run may not have reached that run.
 const HORIZON_MARGIN: Duration = Duration::from_secs(60);
