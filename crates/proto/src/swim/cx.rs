@@ -61,6 +61,12 @@ impl<'a> Cx<'a> {
         self.notify(Notification::Message { from, certificate: certificate.as_deref(), bytes });
     }
 
+    /// Whether the current message comes from this address. An accepted stream only shows its host.
+    pub(super) fn comes_from(&self, address: &Address) -> bool {
+        self.origin == Origin::at(address)
+            || self.connected_host.as_ref().is_some_and(|peer| peer.same_host(address))
+    }
+
     /// See [`Delegate::detects_unreachable`].
     pub(super) fn detects_unreachable(&self, member: &Identity) -> bool {
         self.delegate.detects_unreachable(member)
@@ -108,6 +114,7 @@ fn to_event(notification: &Notification<'_>) -> Option<Event> {
         | Notification::SiteAnswered(_)
         | Notification::Dead { .. }
         | Notification::Unreachable { .. }
+        | Notification::Disputed { .. }
         | Notification::Reachable(_) => return None,
     };
     Some(event)

@@ -271,4 +271,7 @@ pub enum Notification<'a> {
     /// A lost site answers again.
     #[doc(hidden)]
     SiteAnswered(&'a Name),
+    /// Follows `Conflict` unless the claim may be old news about a member that has moved.
+    #[doc(hidden)]
+    Disputed { name: &'a Name, other: &'a Address },
 }

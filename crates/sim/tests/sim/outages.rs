@@ -5,7 +5,7 @@ use std::time::Duration;
 use serfdom_proto::serf::snapshot::Replay;
 use serfdom_proto::serf::{Command, Config, Event, Status};
 use serfdom_proto::swim::Address;
-use serfdom_sim::{Firewall, Link, NodeIndex, Scenario, Sim, run_scenario};
+use serfdom_sim::{Firewall, Link, NodeIndex, Scenario, Sim, Stall, run_scenario};
 
 const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(10);
@@ -174,6 +174,53 @@ fn node_that_does_not_remember_its_former_address_disputes_its_name_only_until_i
         sim.run(2 * SECOND);
 
         assert_eq!(disputed(sim), 0, "seed {seed}");
+    }
+}
+
+/// Moves node 0 to a new address while node 2 is frozen, so that only node 2 still lists the old one.
+fn cluster_with_a_missed_move(seed: u64) -> Sim {
+    let mut sim = formed(seed, 5);
+    sim.stall(2, Stall::Frozen);
+    sim.network.partitions.insert(2, 1);
+    sim.kill(0);
+    sim.wipe(0);
+    assert!(
+        sim.until(30 * SECOND, STEP, |sim| [1, 3, 4].iter().all(|at| sim.status(*at, 0) == Status::Failed))
+    );
+
+    start_at_new_address(&mut sim, 0);
+    sim.join(0, 1);
+    sim.run(5 * SECOND);
+    sim
+}
+
+/// Lets node 2 pass on the old address, and checks that this is no dispute for the listener.
+fn assert_no_dispute_by_old_address(sim: &mut Sim, listener: NodeIndex, seed: u64) {
+    sim.network.heal();
+    sim.resume(2);
+    sim.join(2, listener);
+
+    assert!(sim.until(SECOND, STEP, |sim| sim.node(listener).unwrap().stats().conflicts > 0), "seed {seed}");
+    assert!(sim.until(60 * SECOND, STEP, all_agree), "seed {seed}");
+    assert_eq!(sim.node(listener).unwrap().gauges().disputed_names, 0, "seed {seed}");
+}
+
+#[test]
+fn old_address_of_a_member_is_no_dispute_for_a_node_that_started_after_the_move() {
+    for seed in 0..SEEDS {
+        let sim = &mut cluster_with_a_missed_move(seed);
+        let newcomer = sim.add(Sim::lan(5)).unwrap();
+        sim.join(newcomer, 1);
+        sim.run(SECOND);
+
+        assert_no_dispute_by_old_address(sim, newcomer, seed);
+    }
+}
+
+#[test]
+fn old_address_is_no_dispute_for_the_member_that_has_forgotten_it() {
+    for seed in 0..SEEDS {
+        assert_no_dispute_by_old_address(&mut cluster_with_a_missed_move(seed), 0, seed);
     }
 }
 

@@ -28,6 +28,7 @@ impl Delegate for Layer {
             Notification::SiteAnswered(site) => self.site_answered(site),
             Notification::Updated(member) => self.member_updated(member),
             Notification::Conflict { existing, other, .. } => self.name_claimed_twice(existing, other),
+            Notification::Disputed { name, other } => self.conflict.disputes.record_claim(now, name, other),
             Notification::Message { bytes: [], .. } => {}
             Notification::Message { bytes, from, certificate } => {
                 self.cx.stats.messages_received += 1;

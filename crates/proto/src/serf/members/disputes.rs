@@ -6,7 +6,8 @@ use core::time::Duration;
 
 use crate::swim::{Address, Instant, Name};
 
-/// Gossip with the old address of a member ends within this time.
+/// Gossip with the old address of a member ends within this time. It looks like a claim of a second node if it comes from
+/// that address, which another member may have by now.
 const ECHO_TIME: Duration = Duration::from_secs(60);
 /// A dispute ends this long after the last claim. The second node has probably been stopped or renamed.
 const DISPUTE_TIME: Duration = Duration::from_secs(300);
@@ -33,7 +34,7 @@ impl Disputes {
         self.0.iter().filter(|it| !it.is_former && now.since(it.at) < DISPUTE_TIME).count()
     }
 
-    pub(super) fn record_claim(&mut self, now: Instant, name: &Name, other: &Address) {
+    pub(crate) fn record_claim(&mut self, now: Instant, name: &Name, other: &Address) {
         let is_echo = |it: &OtherAddress| {
             it.is_former && it.name == *name && it.address.same_socket(other) && now.since(it.at) < ECHO_TIME
         };

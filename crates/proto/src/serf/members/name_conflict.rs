@@ -83,7 +83,6 @@ impl NameConflict {
     /// Logs that a node at the address `other` claims the name of a member. The gossip layer keeps the known
     /// one. If the name is that of this node, a vote becomes due, unless a resolution is running.
     pub(crate) fn report(&mut self, cx: &mut Context, table: &Table, existing: &Identity, other: &Address) {
-        self.disputes.record_claim(cx.now(), &existing.name, other);
         cx.stats.conflicts += 1;
         // The policy is called for other members too.
         let resolves = is_resolution_enabled(cx, table, existing, other);

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::{Gossip, Merged};
 use crate::swim::cx::Cx;
-use crate::swim::delegate::Claim;
+use crate::swim::delegate::{Claim, Notification};
 use crate::swim::detector::recovery::{AccusingPeer, notify_of_unknown_accuser};
 use crate::swim::finding::{Evidence, Finding};
 use crate::swim::identity::Address;
@@ -127,6 +127,12 @@ impl Gossip {
                 }
             }
             AliveOutcome::Conflict { slot, claimant } => {
+                // Peers that have missed a move pass on the old address, so their word doesn't show a second node.
+                if cx.comes_from(&claimant) || (slot == self.view.me() && self.own_address.is_name_taken()) {
+                    let name = &self.view.members()[slot].name;
+                    cx.notify(Notification::Disputed { name, other: &claimant });
+                }
+
                 let needs_check = self.recovery.record_claimant(&self.env, &self.view, slot, claimant);
                 if needs_check {
                     self.begin_check(cx, slot);
