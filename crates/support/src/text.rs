@@ -14,6 +14,11 @@ pub fn logged_payload(payload: &[u8]) -> String {
     quote(&payload[..len])
 }
 
+/// Joins the lines of a message, for a place that has room for only one.
+pub fn joined_lines(text: &str) -> String {
+    Vec::from_iter(text.lines().map(str::trim).filter(|line| !line.is_empty())).join(" ")
+}
+
 /// Returns the candidate that is most similar to a misspelt word, if any is similar enough.
 pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();

@@ -14,6 +14,7 @@ use serfdom_config::reload::SignalSettings;
 use serfdom_config::{Config, Diagnostic, HostNames, Loaded, Sources};
 use serfdom_support::logging::Log;
 use serfdom_support::platform::systemd;
+use serfdom_support::text::joined_lines;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 
 use super::console;
@@ -163,5 +164,5 @@ fn print_tags_error(error: TagsError) -> String {
 }
 
 fn one_line(error: &Diagnostic) -> String {
-    Vec::from_iter(error.to_string().split_whitespace()).join(" ")
+    joined_lines(&error.to_string())
 }

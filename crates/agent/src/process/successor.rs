@@ -18,7 +18,7 @@ use serfdom_config::{Config, HostNames, RpcAddress, Sources};
 use serfdom_support::logging::syslog;
 use serfdom_support::logging::syslog::Syslog;
 use serfdom_support::platform::{process, reaper, restart, socket};
-use serfdom_support::text::{lossy, os_error, printable};
+use serfdom_support::text::{joined_lines, lossy, os_error, printable};
 use tokio::time::timeout;
 
 /// With this variable, `-check-config` prints a [`Report`].
@@ -238,7 +238,7 @@ pub(super) async fn check(
 ) -> Result<Report, Objection> {
     let report = run_check(program).await?;
     if let Some(error) = &report.error {
-        return Err(Objection::Broken(format!("the new agent would not start: {error}")));
+        return Err(Objection::Broken(format!("the new agent would not start: {}", joined_lines(error))));
     }
     running.admit(&report.place, keys)?;
     Ok(report)
@@ -272,8 +272,8 @@ async fn run_check(program: &Path) -> Result<Report, Objection> {
             "{shown} is not a release that can take over from a running agent"
         ))),
         None => {
-            let text = format!("{} {}", lossy(&output.stderr).trim(), stdout.trim());
-            let text: String = printable(text.trim()).chars().take(SHOWN_MAX).collect();
+            let text = joined_lines(&format!("{}\n{stdout}", lossy(&output.stderr)));
+            let text: String = printable(&text).chars().take(SHOWN_MAX).collect();
             let separator = if text.is_empty() { "" } else { ": " };
             Err(Objection::Broken(format!("{shown} does not start ({}){separator}{text}", output.status)))
         }

@@ -203,3 +203,15 @@ fn restart_reports_a_changed_token_without_its_timeout() {
         assert!(output.contains("its 'rpc_auth' has changed"), "{old}: {output}");
     }
 }
+
+#[test]
+fn refused_restart_has_its_reason_and_the_remedy_on_one_line() {
+    let agent = configured("a", &json!({}), &[]);
+    agent.write("config.json", r#"{"log_levle": "debug"}"#);
+
+    let output = agent.cli("restart", &[]);
+
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let line = text.lines().find(|line| line.contains("the new agent would not start")).expect(&text);
+    assert!(line.contains("log_level") && !line.contains("\\n"), "{text}");
+}
